@@ -100,6 +100,22 @@ const PAGE = {
   },
 }
 
+/** Reports `const [a, b] = [x, y]`. It is a rule of its own, because each `no-restricted-syntax` replaces the one before. */
+const oneAssignment = {
+  create(context) {
+    const check = (pattern, value) => {
+      const list = value?.type === 'TSAsExpression' ? value.expression : value
+      if (pattern.type !== 'ArrayPattern' || list?.type !== 'ArrayExpression') return
+      if (list.elements.some((element) => element?.type === 'SpreadElement')) return
+      context.report({ node: pattern, message: 'Write one statement for each variable.' })
+    }
+    return {
+      VariableDeclarator: ({ id, init }) => check(id, init),
+      AssignmentExpression: ({ left, right }) => check(left, right),
+    }
+  },
+}
+
 const IMPORTS = {
   files: ['src/**/*.ts'],
   rules: {
@@ -115,7 +131,7 @@ export default tseslint.config(
   { ignores: ['proto/gen/**', 'dist/**', 'node_modules/**'] },
   {
     files: ['**/*.{ts,tsx}'],
-    plugins: { essaim: { rules: { 'import-direction': importDirection } } },
+    plugins: { essaim: { rules: { 'import-direction': importDirection, 'one-assignment': oneAssignment } } },
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
@@ -136,6 +152,7 @@ export default tseslint.config(
       // `[...text]` counts code points, which is what docker's tables count.
       '@typescript-eslint/no-misused-spread': ['error', { allow: ['string'] }],
       'no-console': 'error',
+      'essaim/one-assignment': 'error',
     },
   },
   IMPORTS,

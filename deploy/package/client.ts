@@ -55,7 +55,8 @@ try {
   writeFileSync(join(staged, 'package/main.cjs'), ENTRY, { mode: 0o755 })
   writeFileSync(join(staged, 'package/package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`)
   if (values.repository !== undefined) {
-    const [URL, Key] = [values.repository.replace(/\/+$/, ''), readFileSync(values.key, 'utf8')]
+    const URL = values.repository.replace(/\/+$/, '')
+    const Key = readFileSync(values.key, 'utf8')
     checkRepository(URL, Key)
     writeFileSync(join(staged, 'package/repository.json'), JSON.stringify({ URL, Key }))
   }

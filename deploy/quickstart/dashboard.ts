@@ -13,10 +13,8 @@ const LINK_DEADLINE_MS = 60_000
  * @param essaim the program, with the flags that choose a manager
  */
 export async function requestLink(network: HostNetwork, essaim: readonly string[]): Promise<string> {
-  const [keys, output] = [
-    join(network.options.stateDir, 'dashboard.in'),
-    join(network.options.stateDir, 'dashboard.out'),
-  ]
+  const keys = join(network.options.stateDir, 'dashboard.in')
+  const output = join(network.options.stateDir, 'dashboard.out')
   // A link gives the rights of root. The command appends, so this also removes the earlier links.
   writeFileSync(output, '', { mode: 0o600 })
   if (!pressEnter(keys)) {

@@ -51,6 +51,7 @@ function describeProblem(text: string, message: string): string {
   const token = /^Unexpected token '(.)'/su.exec(message)?.[1]
   if (token !== undefined) return `invalid character '${token}' looking for beginning of value`
   const position = Number(/at position (\d+)/.exec(message)?.[1])
-  const [character, place] = [text[position], PLACES.find(([start]) => start.test(message))?.[1]]
+  const character = text[position]
+  const place = PLACES.find(([start]) => start.test(message))?.[1]
   return character && place ? `invalid character '${character}' ${place}, at position ${position}` : message
 }

@@ -30,7 +30,8 @@ const NETWORK_ADVICE: Readonly<Record<string, string>> = {
 }
 
 export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Error {
-  const [code = '', { url }] = [systemErrorCode(error), endpoint]
+  const code = systemErrorCode(error) ?? ''
+  const { url } = endpoint
   if (code === 'ABORT_ERR' || error instanceof EssaimError) return error as Error
   const cause = { cause: error }
   if (code === 'EACCES')

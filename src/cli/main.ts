@@ -80,7 +80,8 @@ function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly 
 
 function connect(globals: GlobalOptions, words: readonly string[]): EngineClient {
   const { env } = process
-  const [endpoint, configDir] = [engineEndpoint(globals, env), globals.config ?? defaultConfigDir(env)]
+  const endpoint = engineEndpoint(globals, env)
+  const configDir = globals.config ?? defaultConfigDir(env)
   const name = contextInUse(configDir, env, { host: globals.host, name: globals.context })
   const warn = (text: string): void => void process.stderr.write(`WARNING: ${text}\n`)
   const expiry = words.join(' ') === 'key renew' || words.length === 0 ? undefined : warnOfExpiry(endpoint, Date.now())

@@ -88,7 +88,8 @@ function checkFlags(options: OptionValues): void {
 function rotatedSpec(before: SwarmSpecObject, options: OptionValues): SwarmSpecObject {
   const spec = specWithFlags(before, options)
   const pem = (name: 'caCert' | 'caKey'): string => (typeof options[name] === 'string' ? pemFile(options[name]) : '')
-  const [certificate, key] = [pem('caCert'), pem('caKey')]
+  const certificate = pem('caCert')
+  const key = pem('caKey')
   const force = certificate === '' && key === '' ? { ForceRotate: Number(spec.CAConfig['ForceRotate'] ?? 0) + 1 } : {}
   return { ...spec, CAConfig: { ...spec.CAConfig, SigningCACert: certificate, SigningCAKey: key, ...force } }
 }

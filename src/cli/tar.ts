@@ -39,7 +39,8 @@ export function* listTree(path: string, name: string): Generator<PackedFile> {
 
 function formatHeader(data: HeaderData & { readonly path: string }): Buffer {
   const path = data.type === 'Directory' ? `${data.path}/` : data.path
-  const [fields, block] = [{ uid: 0, gid: 0, size: 0, ...data, path }, Buffer.alloc(BLOCK_BYTES)]
+  const fields = { uid: 0, gid: 0, size: 0, ...data, path }
+  const block = Buffer.alloc(BLOCK_BYTES)
   return new Header(fields).encode(block) ? Buffer.concat([new Pax(fields).encode(), block]) : block
 }
 
@@ -65,7 +66,8 @@ async function* packFile(
   linked: Map<string, string>,
 ): AsyncGenerator<Buffer> {
   const stats = lstatSync(path)
-  const [type, { size, uid, gid }] = [typeOf(stats), stats]
+  const type = typeOf(stats)
+  const { size, uid, gid } = stats
   if (type === undefined) return
   // Windows has no modes. Docker's client makes every file executable there.
   const mode = process.platform === 'win32' ? 0o755 : stats.mode & 0o7777

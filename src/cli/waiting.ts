@@ -67,7 +67,8 @@ export function withWaitingLines(client: EngineClient, terminal: Terminal): Engi
         : announceWait(terminal, activity ?? `Waiting for ${client.endpoint.url}`, answer)
     },
     raw(method, path, options) {
-      const [answer, text] = [client.raw(method, path, options), findText(STREAMS, path)]
+      const answer = client.raw(method, path, options)
+      const text = findText(STREAMS, path)
       if (text !== undefined && method !== 'HEAD') {
         const received = answer.then((response) => once(response, 'close'))
         // The caller gets each error.
@@ -76,7 +77,8 @@ export function withWaitingLines(client: EngineClient, terminal: Terminal): Engi
       return answer
     },
     async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
-      const [messages, text] = [client.messages<T>(method, path, options), findText(STREAMS, path)]
+      const messages = client.messages<T>(method, path, options)
+      const text = findText(STREAMS, path)
       try {
         const first = await (text === undefined ? messages.next() : announceWait(terminal, text, messages.next()))
         if (first.done !== true) yield first.value

@@ -66,7 +66,8 @@ function toCandidate(container: ContainerSummary, imageLabels: Labels): Candidat
   const labels = Object.fromEntries(Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key)))
   // An image that Compose has built has the labels of its project, so these may look inherited. Images lack the number.
   const compose = 'com.docker.compose.container-number' in labels ? container.Labels : labels
-  const [stack = '', shortName = ''] = [compose[PROJECT], compose['com.docker.compose.service']]
+  const stack = compose[PROJECT] ?? ''
+  const shortName = compose['com.docker.compose.service'] ?? ''
   return { kind: 'container', name: container.Names[0]?.slice(1) ?? container.Id, stack, shortName, container, labels }
 }
 

@@ -87,7 +87,8 @@ export class ThisMachine {
 
   async #upgrade(request: MachineOrder): Promise<void> {
     const { id, order, timeoutMs } = request
-    const [folder, state] = [join(HOME, id), this.#stateOf(id)]
+    const folder = join(HOME, id)
+    const state = this.#stateOf(id)
     const next = TRANSITIONS[order]?.[state]
     if (order === 'prepare' && state === 'none') this.#startPreparing(request)
     if (order === 'clean') void this.#files.run(() => clean(Number(id), true)).catch(() => undefined)

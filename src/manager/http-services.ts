@@ -129,7 +129,8 @@ const grantedCache = new WeakMap<HttpService, HttpService>()
 
 function withGrants(service: HttpService, grantsOfStack: ReturnType<typeof listDomainGrants>): HttpService {
   if (!(CONFINED_LABEL in service.labels)) return service
-  const [known, grants] = [grantedCache.get(service), grantsOfStack(service.stack ?? '')]
+  const known = grantedCache.get(service)
+  const grants = grantsOfStack(service.stack ?? '')
   const granted = known !== undefined && isDeepStrictEqual(known.grants, grants) ? known : { ...service, grants }
   grantedCache.set(service, granted)
   return granted

@@ -47,7 +47,8 @@ async function fill(managers: ManagerProcesses): Promise<void> {
     mode: { mode: { $case: 'replicated', value: { replicas: tasks } } },
   })
   await callUnary(managers.first.local, ControlService.createService, { spec }, { timeoutMs: 60_000 })
-  let [committed, sinceMs] = [0, performance.now()]
+  let committed = 0
+  let sinceMs = performance.now()
   for (;;) {
     await sleep(1_000)
     const metrics = await managers.first.metrics()

@@ -26,7 +26,9 @@ const { values: options } = parseArgs({
     seconds: { type: 'string', default: '30' },
   },
 })
-const [nodes, tasks, seconds] = [Number(options.nodes), Number(options.tasks), Number(options.seconds)]
+const nodes = Number(options.nodes)
+const tasks = Number(options.tasks)
+const seconds = Number(options.seconds)
 const ROUNDS = 5
 const SERVICES = 50
 
@@ -83,7 +85,8 @@ async function measureFrames(page: Page, name: string, role: string): Promise<re
 
 async function measure(size: string, role: string): Promise<readonly Row[]> {
   const closed = await measureLoad()
-  const [shown, changed] = [[] as number[], [] as number[]]
+  const shown = [] as number[]
+  const changed = [] as number[]
   for (let round = 0; round < ROUNDS; round += 1) {
     const { page, shownMs } = await visit()
     const startedMs = performance.now()

@@ -102,7 +102,8 @@ const container = (name: string, files: string): Action =>
     await engine.docker('run', '--detach', '--name', name, '--network', 'none', pair.image, 'sleep', '1000000')
     await engine.docker('cp', files, `${name}:/data`)
   })
-const [withLarge, withSmall] = [container('large', large), container('small', context)]
+const withLarge = container('large', large)
+const withSmall = container('small', context)
 const removeData = (name: string): Action => docker('exec', name, 'busybox', 'rm', '-r', '/data')
 const built = once((engine) => build(engine, 'BuildKit'))
 const archiveOf = (engine: BenchEngine, kind: string): string => join(folder, `${kind}-${engine.kind}.tar`)

@@ -58,7 +58,8 @@ async function stored(managers: ManagerProcesses, count: number): Promise<void> 
 
 /** Returns the managers' CPU use during the next `overMs`, in cores. */
 async function load(managers: ManagerProcesses, overMs: number): Promise<number> {
-  const [before, startMs] = [managers.cpuSeconds(), performance.now()]
+  const before = managers.cpuSeconds()
+  const startMs = performance.now()
   await sleep(overMs)
   return (managers.cpuSeconds() - before) / ((performance.now() - startMs) / 1_000)
 }
@@ -78,7 +79,9 @@ async function loggedStatuses(
   replicas: number,
 ): Promise<{ readonly reported: number; readonly all: number }> {
   const stop = new AbortController()
-  let [reported, all, running] = [0, 0, 0]
+  let reported = 0
+  let all = 0
+  let running = 0
   const established = Promise.withResolvers<undefined>()
   const watching = (async () => {
     const request = { kinds: ['task'], afterStoreIndex: 0 }
@@ -128,12 +131,15 @@ async function measure(managers: ManagerProcesses, fleet: AgentProcesses): Promi
   const connectedMs = performance.now() - connectMs
   await sleep(REST_MS)
   const rest = await load(managers, REST_MS)
-  const [startMs, cpu, agentsCpu] = [performance.now(), managers.cpuSeconds(), fleet.cpuSeconds()]
+  const startMs = performance.now()
+  const cpu = managers.cpuSeconds()
+  const agentsCpu = fleet.cpuSeconds()
   await createService(managers, 'web', tasks)
   await fleet.running(tasks)
   await stored(managers, tasks)
   const seconds = (performance.now() - startMs) / 1_000
-  const [used, usedByAgents] = [managers.cpuSeconds() - cpu, fleet.cpuSeconds() - agentsCpu]
+  const used = managers.cpuSeconds() - cpu
+  const usedByAgents = fleet.cpuSeconds() - agentsCpu
   const idleMs = await untilIdle(managers, rest)
   const few = Math.ceil(tasks / 10)
   const logged = await loggedStatuses(managers, few)

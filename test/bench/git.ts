@@ -80,7 +80,8 @@ async function createPreviews(scene: GitScene): Promise<void> {
 
 /** Returns seconds. */
 async function measurePush(scene: GitScene, page: string): Promise<number> {
-  const [commit, startMs] = [scene.commit('shop', { 'site/index.html': page }), performance.now()]
+  const commit = scene.commit('shop', { 'site/index.html': page })
+  const startMs = performance.now()
   await scene.callWebhook('shop')
   await eventually('the page', async () => (await scene.visit(HOST)) === page, 120_000)
   const tookMs = performance.now() - startMs
@@ -101,7 +102,8 @@ async function measureSite(quiet: Promise<void>): Promise<readonly Row[]> {
   await using scene = await GitScene.start('bgit')
   await createPreviews(scene)
   await quiet
-  const [pushes, wakes]: [number[], number[]] = [[], []]
+  const pushes: number[] = []
+  const wakes: number[] = []
   for (let round = 0; round < ROUNDS; round += 1) pushes.push(await measurePush(scene, `page ${round}`))
   for (let round = 0; round < ROUNDS; round += 1) wakes.push(await measureWake(scene, round % previews))
   return [

@@ -48,13 +48,15 @@ async function measureIdle(host: TestHost, product: string) {
     await eventually('files', async () => existsSync(join(host.dataRoot, 'metrics/copy-1h.sqlite')), 150_000)
   await delay(SETTLE_MS / 4)
   const pid = await host.daemonPid()
-  const [before, startedMs] = [readSpent(pid), performance.now()]
+  const before = readSpent(pid)
+  const startedMs = performance.now()
   const megabytes: number[] = []
   while (performance.now() - startedMs < Number(options.seconds) * 1_000) {
     await delay(2_000)
     megabytes.push(memoryOf([pid]))
   }
-  const [after, seconds] = [readSpent(pid), (performance.now() - startedMs) / 1_000]
+  const after = readSpent(pid)
+  const seconds = (performance.now() - startedMs) / 1_000
   return {
     cpu: (100 * (after.cpuSeconds - before.cpuSeconds)) / seconds,
     memory: median(megabytes),
@@ -79,7 +81,8 @@ async function measureCost(): Promise<readonly Row[]> {
     '9999',
   )
   await eventually('the tasks', async () => (await host.docker('ps', '-q')).split('\n').length === TASKS, 300_000)
-  const [peer, ours] = [await measureIdle(host, product), await measureIdle(host, PRODUCT)]
+  const peer = await measureIdle(host, product)
+  const ours = await measureIdle(host, PRODUCT)
   const what = `essaimd with ${TASKS} idle tasks`
   return [
     row(`${what}: CPU`, ours.cpu, '% core', peer.cpu),

@@ -96,7 +96,8 @@ function programmed(plane: NetworkPlane, state: ClusterNetworkState): Promise<vo
 
 async function measure(plane: NetworkPlane): Promise<readonly Row[]> {
   await programmed(plane, cluster(1, undefined))
-  const [started, before] = [performance.now(), process.cpuUsage()]
+  const started = performance.now()
+  const before = process.cpuUsage()
   for (let at = 0; at < CONTAINERS; at += 1) {
     const containerId = at.toString(16).padStart(64, 'b')
     const dns = { nameservers: [], search: [], options: [] }

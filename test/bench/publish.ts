@@ -73,7 +73,8 @@ function measure(section: results.Section): readonly Row[] | undefined {
 
 /** Writes the section's plot, and returns its text. */
 function publish(section: results.Section, rows: readonly Row[]): string {
-  const [table, plot] = [results.formatRows(rows, section), results.plotRows(rows, section)]
+  const table = results.formatRows(rows, section)
+  const plot = results.plotRows(rows, section)
   if (plot === undefined) return table
   const path = `${PLOTS}/${toFileName(section)}.svg`
   mkdirSync(join(dirname(pageFile), PLOTS), { recursive: true })

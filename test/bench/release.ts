@@ -27,7 +27,8 @@ const { values: options } = parseArgs({
 
 const REGISTRY = '127.0.0.1:5000'
 /** Dependencies, as in `node_modules`: files of 100 kB, half of which compresses well. */
-const [FILES, FILE_BYTES] = [Number(options.files), 100_000]
+const FILES = Number(options.files)
+const FILE_BYTES = 100_000
 const SERVER = `command: [sh, -c, 'trap "exit 0" TERM; httpd -f -p 80 -h /app & wait']`
 
 function writeProject(folder: string, base: string): void {

@@ -51,7 +51,9 @@ let names = 0
 
 async function load(side: Side, proposers: number): Promise<Load> {
   const latencies: number[] = []
-  const [startMs, cpu, servers] = [performance.now(), process.cpuUsage(), side.cpuSeconds()]
+  const startMs = performance.now()
+  const cpu = process.cpuUsage()
+  const servers = side.cpuSeconds()
   const endMs = startMs + seconds * 1_000
   await Promise.all(
     Array.from({ length: proposers }, async () => {
@@ -79,7 +81,8 @@ async function load(side: Side, proposers: number): Promise<Load> {
 function compared(name: string, ours: readonly Load[], theirs: readonly Load[]): readonly Row[] {
   const of = (loads: readonly Load[], value: (load: Load) => number): readonly number[] => loads.map(value)
   const line = (what: string, unit: string, value: (load: Load) => number, more = false): Row => {
-    const [own, peer] = [of(ours, value), of(theirs, value)]
+    const own = of(ours, value)
+    const peer = of(theirs, value)
     return row(`${name}: ${what}`, median(own), unit, median(peer), more ? ratioOf(own, peer) : ratioOf(peer, own))
   }
   return [
@@ -138,7 +141,8 @@ try {
   // Warm up: V8 compiles the code, and both systems create their first files.
   for (const side of [ours, theirs]) await load(side, 64)
   for (const proposers of [64, 1]) {
-    const [own64, peer64]: [Load[], Load[]] = [[], []]
+    const own64: Load[] = []
+    const peer64: Load[] = []
     for (let round = 0; round < Number(options.rounds); round += 1) {
       own64.push(await load(ours, proposers))
       peer64.push(await load(theirs, proposers))

@@ -26,7 +26,8 @@ interface Usage {
 
 /** Returns the totals of the threads that exist now. */
 function usage({ host }: BenchEngine): Usage {
-  let [wakeups, cpuMs] = [0, 0]
+  let wakeups = 0
+  let cpuMs = 0
   for (const pid of host.pids()) {
     if (!OURS.test(readOf(`/proc/${pid}/cmdline`))) continue
     for (const thread of threadsOf(pid)) {

@@ -69,7 +69,8 @@ async function essaim(host: TestHost, args: readonly string[], input = ''): Prom
 /** Services with a volume have one task, on a manager. So the loss of a worker needs no data. */
 function createServices({ services, tasks }: Size): readonly object[] {
   const withVolume = Math.floor(services / SERVICES_PER_STACK)
-  let [tasksLeft, servicesLeft] = [tasks - withVolume, services - withVolume]
+  let tasksLeft = tasks - withVolume
+  let servicesLeft = services - withVolume
   return Array.from({ length: services }, (_, index) => {
     if (index % SERVICES_PER_STACK === SERVICES_PER_STACK - 1)
       return { ...SERVICE, volumes: ['data:/data'], deploy: { placement: { constraints: ['node.role==manager'] } } }

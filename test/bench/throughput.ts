@@ -186,7 +186,8 @@ async function prepare(lab: Lab): Promise<Readonly<Record<'bare' | 'address' | '
   const client = await container(first, 'client', { shop: '10.0.1.11/24' })
   const server = await container(second, 'server', { shop: `${TASK}/24`, ingress: '10.255.0.12/16' })
   await program(2)
-  const [bareClient, bareServer] = [bareSide(lab, first, 1, BARE.client), bareSide(lab, second, 2, BARE.server)]
+  const bareClient = bareSide(lab, first, 1, BARE.client)
+  const bareServer = bareSide(lab, second, 2, BARE.server)
   sh(
     `ip -n ${first.name} addr add ${BARE.gateway}/24 dev bare0 && ip -n ${bareServer} route add default via ${BARE.gateway}`,
   )
@@ -213,7 +214,8 @@ async function measure(lab: Lab): Promise<readonly Row[]> {
     const found = new Map<Way, number[]>(Object.values(ways).map((way) => [way, []]))
     for (let round = 0; round < ROUNDS; round += 1) for (const [way, values] of found) values.push(await of(way))
     const compare = (way: Way, peer: Way): Row => {
-      const [ours, theirs] = [found.get(way) ?? [], found.get(peer) ?? []]
+      const ours = found.get(way) ?? []
+      const theirs = found.get(peer) ?? []
       return row(
         `${name}: ${way.name} against ${peer.name}`,
         median(ours),

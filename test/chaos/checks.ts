@@ -19,7 +19,8 @@ function assertDistinct(values: readonly string[], what: string): void {
 }
 
 function assertSame(found: readonly string[], wanted: readonly string[], what: string): void {
-  const [left, right] = [found.toSorted().join(' '), wanted.toSorted().join(' ')]
+  const left = found.toSorted().join(' ')
+  const right = wanted.toSorted().join(' ')
   assert(left === right, `${what}: [${left}] instead of [${right}]`)
 }
 

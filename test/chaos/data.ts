@@ -92,7 +92,8 @@ export class DataLedger {
       if (State !== 'running' || Labels['com.docker.swarm.service.name'] !== DATA.name) continue
       this.#serial += 1
       this.#containers.set(container, machine.name)
-      const [file, expected] = [`file${this.#serial}`, [...this.#acknowledged]]
+      const file = `file${this.#serial}`
+      const expected = [...this.#acknowledged]
       const { status, stdout } = await machine.tryDocker('exec', container, 'sh', '-c', PROBE, file)
       // A disk that has failed lists no files.
       if (status !== 0 || !stdout.endsWith('written\n')) continue

@@ -28,7 +28,8 @@ export class Ledger {
     return (facts) => {
       for (const key of new Set([...before.keys(), ...facts.keys()])) {
         if (before.get(key) !== this.#allowed.get(key)) continue
-        const [found, allowed] = [facts.get(key) ?? ABSENT, before.get(key) ?? [ABSENT]]
+        const found = facts.get(key) ?? ABSENT
+        const allowed = before.get(key) ?? [ABSENT]
         assert(
           allowed.includes(found),
           `an acknowledged change is lost: ${key} is ${found}, not ${allowed.join(' or ')}`,

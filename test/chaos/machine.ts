@@ -128,7 +128,8 @@ export class Machine extends TestHost {
 function followClockFile(file: string): void {
   const fs = process.getBuiltinModule('node:fs')
   const realNow = Date.now
-  let [shiftMs, readAtMs] = [0, 0]
+  let shiftMs = 0
+  let readAtMs = 0
   Date.now = () => {
     const nowMs = realNow()
     if (nowMs - readAtMs > 200) [shiftMs, readAtMs] = [Number(fs.readFileSync(file, 'utf8')), nowMs]

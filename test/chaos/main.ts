@@ -73,7 +73,8 @@ function weighContainers(cgroup: string, machineCount: number): void {
 }
 
 async function startMachines(stack: AsyncDisposableStack): Promise<World> {
-  const [managerCount, workerCount] = [numberOf('managers', 3), numberOf('workers', 1)]
+  const managerCount = numberOf('managers', 3)
+  const workerCount = numberOf('workers', 1)
   const bugs = listOf('plant', Object.keys(OLD_BUGS)).flatMap((name) => OLD_BUGS[name] ?? [])
   const [driver = 'local'] = listOf('driver', Object.keys(DRIVERS)) as readonly DriverName[]
   const { network } = stack.use(await TestCluster.start({ name: 'chaos', prefix: '198.18.90', hosts: [] }))

@@ -51,7 +51,8 @@ export async function formCluster(world: World): Promise<void> {
 /** Resolves with the number of rounds. @throws the first finding */
 export async function runRounds(world: World, plan: Plan): Promise<number> {
   const random = seededRandom(plan.seed)
-  const [faults, operations] = [deck(random, plan.faults), deck(random, plan.operations)]
+  const faults = deck(random, plan.faults)
+  const operations = deck(random, plan.operations)
   const before = await firstFootprint(world)
   const endMs = performance.now() + plan.minutes * 60_000
   let round = 0

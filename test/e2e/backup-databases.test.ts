@@ -90,7 +90,8 @@ const DUMPS = {
 
 for (const engine of ENGINES)
   test(`the guide's dump of ${engine} restores, although a script of the image creates its tables`, async () => {
-    const [name, { heading, fill }] = [`dump-${engine}`, DUMPS[engine]]
+    const name = `dump-${engine}`
+    const { heading, fill } = DUMPS[engine]
     const script = 'create table ledger (session int, n int); insert into ledger values (0, 0);'
     await shell(m1, `echo '${script}' | docker config create ${name} -`)
     const flags = [...onWorker, '--config', `source=${name},target=/docker-entrypoint-initdb.d/1.sql`]

@@ -107,7 +107,8 @@ test('another cluster neither opens nor takes over the target of a lost cluster'
 })
 
 test('WordPress returns on fresh hosts with its posts and uploads, and the target stays untouched', async () => {
-  const [new1, new2] = [cluster.host('new1'), cluster.host('new2')]
+  const new1 = cluster.host('new1')
+  const new2 = cluster.host('new2')
   const before = await atTarget()
   const report = await shell(new1, restoreCommand(new1))
   for (const line of [

@@ -41,7 +41,8 @@ async function assertNothingLeft(): Promise<void> {
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2btest', prefix: '198.18.175', hosts: ['m1', 'w1', 'new'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await m1.docker('swarm', 'init', '--advertise-addr', m1.address)
   await cluster.join(w1, m1, await m1.docker('swarm', 'join-token', '--quiet', 'worker'))
   await cluster.importDemoImage('app:1', [m1, w1])

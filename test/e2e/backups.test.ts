@@ -40,7 +40,8 @@ const inVolume = (volume: string, command: string): Promise<string> =>
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2bak', prefix: '198.18.171', hosts: ['m1', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage('app:1')
   // In this order, because `docker service update` sorts mounts, which would replace the task.
@@ -99,7 +100,8 @@ test('a backup has both volumes of a busy task at the same moment, and can be re
   const container = await w1.docker('ps', '--quiet')
   assert.match(await shell(m1, page('Make a backup now', 1)), /db-data on w1: backed up/)
   assert.equal(await w1.docker('ps', '--quiet', '--filter', 'status=running'), container)
-  const [data, log] = [await backupsOf(m1, 'db-data'), await backupsOf(m1, 'db-log')]
+  const data = await backupsOf(m1, 'db-data')
+  const log = await backupsOf(m1, 'db-log')
   assert.deepEqual([data.State, data.Backups.length, data.Backups[0]?.Time], ['ok', 1, log.Backups[0]?.Time])
   assert.match(await shell(m1, page('Get single files back')), /db-copy on w1: restored/)
   const byHand = page('Read a backup without Essaim')

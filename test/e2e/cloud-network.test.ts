@@ -41,7 +41,8 @@ before(async () => {
     hosts: ['m1', 'w1'],
     product: buildPrevious(),
   })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   for (const address of [...MACHINES, ELSEWHERE])
     await cluster.network.runOutside(['ip', 'address', 'add', address, 'dev', 'lo'])
   companion(outside('socat', 'TCP4-LISTEN:7,fork', 'SYSTEM:echo machine'))

@@ -11,7 +11,10 @@ let m1: TestHost, m2: TestHost, m3: TestHost, w1: TestHost, copy: TestHost
 before(async () => {
   cluster = await TestCluster.start({ name: 'copied', hosts: ['m1', 'm2', 'm3', 'w1', 'copy'] })
   w1 = cluster.host('w1')
-  ;[m1, m2, m3, copy] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3'), cluster.host('copy')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
+  m3 = cluster.host('m3')
+  copy = cluster.host('copy')
   await m1.docker('swarm', 'init', '--advertise-addr', m1.address)
   const token = await m1.docker('swarm', 'join-token', '--quiet', 'manager')
   // m2 has a fixed address, and m3 follows its interface.

@@ -230,8 +230,11 @@ test("a link logs in once, with its user's rights, and no log or answer has its 
 
 test('neither the cookie nor the token alone is a session, and a sibling domain cannot use both', async () => {
   const page = await logIn('ana')
-  const [token, { name, value }, execId] = [await readToken(page), await readCookie(page), await createExec(page)]
-  const [cookie, bearer] = [`Cookie: ${name}=${value}`, `Authorization: Bearer ${token}`]
+  const token = await readToken(page)
+  const { name, value } = await readCookie(page)
+  const execId = await createExec(page)
+  const cookie = `Cookie: ${name}=${value}`
+  const bearer = `Authorization: Bearer ${token}`
   const whoami = (...headers: string[]) => curl(m2, `${SITE}/v1.55/whoami`, ...headers.flatMap((each) => ['-H', each]))
   assert.match(await whoami(cookie, bearer), /"Name":"ana"/)
   for (const half of [cookie, bearer]) assert.match(await whoami(half), /session has ended/)
@@ -248,7 +251,8 @@ test('neither the cookie nor the token alone is a session, and a sibling domain 
 
 test('no key can sign a token: a stored hash, a changed token and that of another dashboard are refused', async () => {
   using local = await LocalDashboard.start(['-H', `unix://${m2.socket}`])
-  const [page, other] = [await logIn('ana'), await open(await local.link())]
+  const page = await logIn('ana')
+  const other = await open(await local.link())
   const token = (await readToken(page)) + (await readCookie(page)).value
   const whoami = (bearer: string) => curl(m2, `${SITE}/v1.55/whoami`, '-H', `Authorization: Bearer ${bearer}`)
   assert.match(await whoami(token), /"Name":"ana"/)
@@ -260,7 +264,8 @@ test('no key can sign a token: a stored hash, a changed token and that of anothe
 
 test('an ended session loses its page and its shell, and users see only their own sessions', async () => {
   await essaim('user add eye --role viewer')
-  const [page, viewer] = [await logIn('ana'), await logIn('eye')]
+  const page = await logIn('ana')
+  const viewer = await logIn('eye')
   const own = await findOwnSession(page)
   assert.doesNotMatch((await call(viewer, 'GET /dashboard/sessions')).text, /"ana"/)
   assert.equal((await call(viewer, `DELETE /dashboard/sessions/${own.ID}`)).status, 404)
@@ -318,7 +323,8 @@ test('removing an admin ends the links that it has made, also through another us
   await essaim('user add chief --role admin')
   const linkBy = async (page: Page): Promise<string> =>
     (JSON.parse((await call(page, 'POST /dashboard/links', { User: 'eye' })).text) as { URL: string }).URL
-  const [chief, own] = [await logIn('chief'), await logIn('eye')]
+  const chief = await logIn('chief')
+  const own = await logIn('eye')
   const posing = await open(await linkBy(chief))
   await posing.getByRole('button', { name: 'Log out' }).waitFor()
   const unopened = await linkBy(posing)
@@ -371,7 +377,8 @@ test('a session outlives its manager, and both dashboards stay readable without 
     await eventually(`the page at ${host.name}`, async () => (await curl(host, SITE)).includes('<title>Essaim'))
   using local = await LocalDashboard.start(['-H', `unix://${m1.socket}`])
   entry = m3
-  const [team, own] = [await logIn('ana'), await open(await local.link())]
+  const team = await logIn('ana')
+  const own = await open(await local.link())
   entry = m1
   await m3.host.kill()
   // The relay does not notice a dead machine.

@@ -52,7 +52,8 @@ async function release(user: string, stack: string, body: object): Promise<Relea
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2dfrom', hosts: ['m1', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
   await m1.docker('save', '--output', join(users.folder, 'app.tar'), 'app:1')

@@ -16,7 +16,9 @@ const scenario = createScenario(() => cluster)
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2prom', hosts: ['m1', 'w1', 'w2'] })
-  ;[m1, w1, w2] = [cluster.host('m1'), cluster.host('w1'), cluster.host('w2')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
+  w2 = cluster.host('w2')
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
 })
 after(() => cluster[Symbol.asyncDispose]())
@@ -138,7 +140,8 @@ scenario('a permission to start with an empty volume counts once', async () => {
 })
 
 scenario('status reports a host folder without inodes and a full pool, and names what has grown', async () => {
-  const [pool, folder] = [join(m1.host.stateDir, 'small-pool'), join(m1.host.stateDir, 'few-inodes')]
+  const pool = join(m1.host.stateDir, 'small-pool')
+  const folder = join(m1.host.stateDir, 'few-inodes')
   const script =
     'truncate -s 400M $0.img; mkfs.btrfs -q $0.img; mkdir $0 $1; mount $0.img $0; mount -t tmpfs -o nr_inodes=50 x $1'
   await m1.host.run(['sh', '-ec', script, pool, folder])

@@ -25,7 +25,8 @@ test('servers that share a volume at the upgrade may restart and are reported, a
     await m1.docker('service', 'create', '--detach', '--no-resolve-image', ...flags, 'redis:7')
   }
   const listPair = () => Promise.all([1, 2].map(async (slot) => (await runningTask(cluster, m1, 'pair', slot)).id))
-  const [before, single] = [await listPair(), await runningTask(cluster, m1, 'single')]
+  const before = await listPair()
+  const single = await runningTask(cluster, m1, 'single')
 
   await m1.killDaemon('SIGTERM')
   m1.product = PRODUCT

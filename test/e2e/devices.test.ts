@@ -82,7 +82,8 @@ test('a container gets the devices that it requests, or an error with those that
 
 for (const runtime of ['crun', 'runc']) {
   test(`variables, mounts, groups and hooks of a device take effect with ${runtime}`, NEEDS_NEW_DOCKER, async () => {
-    const [library, log] = [join(folder, 'library'), join(folder, runtime)]
+    const library = join(folder, 'library')
+    const log = join(folder, runtime)
     const stages = ['createRuntime', 'createContainer', 'poststart', 'poststop']
     writeFileSync(library, 'code')
     await describeDevices('fpga.yaml', {

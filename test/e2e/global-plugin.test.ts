@@ -77,7 +77,8 @@ async function install(host: TestHost, other: TestHost): Promise<void> {
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'fabric', hosts: ['m1', 'm2'] })
-  ;[m1, m2] = [cluster.host('m1'), cluster.host('m2')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
   await Promise.all([install(m1, m2), install(m2, m1), cluster.importDemoImage(IMAGE)])
   await assert.rejects(docker(m1, CREATE.slice('docker '.length)), /not a swarm manager/)
   await cluster.formSwarm(['m1', 'm2'])

@@ -19,7 +19,9 @@ let [m1, m2, m3] = [] as unknown as [TestHost, TestHost, TestHost]
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2hist', hosts: ['m1', 'm2', 'm3'] })
-  ;[m1, m2, m3] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
+  m3 = cluster.host('m3')
   // m1 leads, so what m2 tells has been copied.
   users = new TestUsers(cluster, m2)
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('shop:1')])

@@ -93,7 +93,10 @@ async function waitForAlerts(names: readonly string[]): Promise<void> {
 before(async () => {
   const hosts = ['m1', 'm2', 'm3', 'w1']
   cluster = await TestCluster.start({ name: 'e2inc', prefix: '198.18.191', hosts, flags: ['--alert-delay', '6'] })
-  ;[m1, m2, m3, w1] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
+  m3 = cluster.host('m3')
+  w1 = cluster.host('w1')
   await w1.killDaemon('SIGTERM')
   await w1.host.run(['mount', '-t', 'tmpfs', '-o', 'size=100m', 'disk', w1.dataRoot])
   await w1.startDaemon()

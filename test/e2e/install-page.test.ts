@@ -28,10 +28,8 @@ test('the installation guide takes five empty machines to a rolling update', asy
   }
   await first.run(`cd ${CHECKOUT}; ${next('npm run package')} -- --compression none --out /root`)
   await first.host.run(['cp', join(first.root, 'root', PACKAGE), all.folder])
-  const [installs, checks] = [
-    next('apt-get install').replace('install', 'install --yes -qq'),
-    next('essaim system check'),
-  ]
+  const installs = next('apt-get install').replace('install', 'install --yes -qq')
+  const checks = next('essaim system check')
   for (const machine of all.machines) {
     await machine.host.run(['cp', join(all.folder, PACKAGE), join(machine.root, 'root', PACKAGE)])
     await machine.run(`cd /root; DEBIAN_FRONTEND=noninteractive ${installs} 2>&1`)
@@ -39,10 +37,8 @@ test('the installation guide takes five empty machines to a rolling update', asy
   }
   await first.run(checks)
   assert.match(await first.run(next('essaim swarm init')), /Swarm initialized/)
-  const [manager, worker] = [
-    await first.run(next('essaim swarm join-token --quiet manager')),
-    await first.run(next('essaim swarm join-token --quiet worker')),
-  ]
+  const manager = await first.run(next('essaim swarm join-token --quiet manager'))
+  const worker = await first.run(next('essaim swarm join-token --quiet worker'))
   const joins = next('essaim swarm join --token')
   for (const machine of [second, third])
     assert.match(await machine.run(joins.replace('SWMTKN-1-…', manager.trim())), /joined a swarm as a manager/)

@@ -44,11 +44,9 @@ function running(count: number): Promise<string[]> {
 
 /** Installs a managed plugin that passes its calls to this process. */
 async function install(host: TestHost): Promise<void> {
-  const [plugin, relay, folder] = [
-    new AddressPlugin(),
-    join(host.host.stateDir, 'relay'),
-    join(host.host.stateDir, 'lan'),
-  ]
+  const plugin = new AddressPlugin()
+  const relay = join(host.host.stateDir, 'relay')
+  const folder = join(host.host.stateDir, 'lan')
   plugins.set(host, plugin)
   servers.use(await servePlugin(join(relay, 'sock'), ['IpamDriver'], plugin.methods))
   writeManagedPlugin(folder, ['docker.ipamdriver/1.0'], '', {
@@ -61,7 +59,8 @@ async function install(host: TestHost): Promise<void> {
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'leased', hosts: ['m1', 'm2', 'm3'] })
-  ;[m1, m2] = [cluster.host('m1'), cluster.host('m2')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
   await Promise.all([...cluster.hosts.map(install), cluster.importDemoImage(IMAGE)])
   await cluster.formSwarm(['m1', 'm2', 'm3'])
   // The leader will be killed, and the tasks must stay.

@@ -27,7 +27,8 @@ before(async () => {
 after(async () => cluster[Symbol.asyncDispose]())
 
 test('a service finds its image by name although only another manager has it', async () => {
-  const [asked, builder] = [cluster.host('m1'), cluster.host('m2')]
+  const asked = cluster.host('m1')
+  const builder = cluster.host('m2')
   await builder.docker('run', '--name=source', IMAGE, 'true')
   await builder.docker('commit', 'source', 'built:1')
   await builder.docker('rm', 'source')

@@ -55,7 +55,8 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
   for (const [slot, lines] of OUTPUT) {
     // The first part ends inside a line, and the last line has no newline.
-    const [text, cut] = [lines.join('\n'), lines.slice(0, LINES_PER_PART).join('\n').length + 3]
+    const text = lines.join('\n')
+    const cut = lines.slice(0, LINES_PER_PART).join('\n').length + 3
     writeFileSync(join(folder, `${slot}.1`), text.slice(0, cut), 'latin1')
     writeFileSync(join(folder, `${slot}.2`), text.slice(cut), 'latin1')
   }

@@ -37,7 +37,8 @@ async function create(name: string, node: string, script: string, ...flags: read
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2logs', hosts: ['m1', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
   await m1.docker('swarm', 'update', '--task-history-limit', '1')

@@ -41,7 +41,8 @@ let w1: TestHost
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2met', hosts: ['m1', 'w1'], flags: ['--metrics-addr', '0.0.0.0:9323'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('essaim/demo:1')])
   users.write('shop.yml', SHOP)

@@ -17,7 +17,8 @@ let sh: Shell
 before(async () => {
   const flags = ['--default-address-pool', 'base=10.72.0.0/13,size=24']
   cluster = await TestCluster.start({ name: 'e2names', hosts: ['m1', 'w1'], flags })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   sh = new Shell(m1)
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)

@@ -19,7 +19,9 @@ before(async () => {
     hosts: ['m1', 'w1', 'w2'],
     flags: ['--label', 'tier=fast', '--node-generic-resource', 'gpu=g1', '--node-generic-resource', 'gpu=g2'],
   })
-  ;[m1, w1, w2] = [cluster.host('m1'), cluster.host('w1'), cluster.host('w2')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
+  w2 = cluster.host('w2')
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
 })

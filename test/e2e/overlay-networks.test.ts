@@ -17,7 +17,8 @@ let w1: TestHost
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2net', prefix: '198.18.82', hosts: ['m1', 'm2', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await cluster.formSwarm(['m1', 'm2'])
   await cluster.importDemoImage(IMAGE)
   await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'front')

@@ -183,7 +183,8 @@ test('the upgraded cluster restores a backup of the previous build', async () =>
 
 test('the upgraded cluster moves both volumes of the previous build with their tasks', async () => {
   for (const name of ['db', 'files']) {
-    const [found, { host }] = [await readLog(name), await runningTask(cluster, m1, name)]
+    const found = await readLog(name)
+    const { host } = await runningTask(cluster, m1, name)
     await essaim(m1, 'volume', 'move', name, host.name === 'w1' ? 'w2' : 'w1')
     await untilLog(name, `${found}\nstarted`)
     assert.notEqual((await runningTask(cluster, m1, name)).host, host)

@@ -27,7 +27,8 @@ const taskOn = (host: TestHost, service: string): Promise<string> =>
 
 /** Fetches a file of 300 KB from the task on one host into the task on another, over an overlay. */
 async function transfer(service: string, network: string, from: TestHost, to: TestHost): Promise<void> {
-  const [server, client] = [await taskOn(from, service), await taskOn(to, service)]
+  const server = await taskOn(from, service)
+  const client = await taskOn(to, service)
   const address = await from.docker('inspect', '-f', `{{.NetworkSettings.Networks.${network}.IPAddress}}`, server)
   const serve = 'head -c 300000 /dev/zero >/www/file'
   await from.docker('exec', server, 'sh', '-c', serve)

@@ -18,7 +18,8 @@ let shop: BuiltProject
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2relbuild', hosts: ['m1', 'm2', 'm3', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('base:1', [m1])])
   shop = new BuiltProject('shop', folder, clientOf(m1))
   shop.write({
@@ -182,7 +183,8 @@ test('a worker with the label builds, and no disk has the secret afterwards', as
 })
 
 test('a build continues on its node when the leader dies', async () => {
-  const [old, release] = [await leader(), await shop.begin(slow(12))]
+  const old = await leader()
+  const release = await shop.begin(slow(12))
   await buildNodeOf(release)
   const container = await w1.docker('ps', '--no-trunc', '--format', '{{.ID}} {{.Command}}')
   await old.host.kill()

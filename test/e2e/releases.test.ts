@@ -23,7 +23,8 @@ let current = 'v0'
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2rel', hosts: ['m1', 'w1'], flags: ['--alert-delay', '4'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1, w1], 'postgres', 'redis')])
   await users.run('local', 'essaim api enable; essaim http enable')

@@ -115,7 +115,9 @@ scenario('a replicated volume moves to its copy without loss, and an idle one is
 
 scenario('the kernel pauses a task whose essaimd is stopped, before a copy takes over at one moment', async () => {
   const old = await protectedTask()
-  const [answers, pid, since] = [await createProbe(old), await old.host.daemonPid(), new Date().toISOString()]
+  const answers = await createProbe(old)
+  const pid = await old.host.daemonPid()
+  const since = new Date().toISOString()
   process.kill(pid, 'SIGSTOP')
   try {
     const task = await taskOn(otherWorker(old.host))
@@ -143,7 +145,8 @@ scenario('what a lost node wrote after its last copy becomes a volume of its own
 
 scenario('without a leader, a task serves while its node reaches the copy, and pauses only without both', async () => {
   const task = await protectedTask()
-  const [answers, copy] = [await createProbe(task), otherWorker(task.host)]
+  const answers = await createProbe(task)
+  const copy = otherWorker(task.host)
   await m1.host.kill()
   // This is longer than the leader's lease.
   await shell(task, 'sleep 11')

@@ -55,7 +55,8 @@ async function call(socketPath: string, method: string, path: string, json?: Jso
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2same', hosts: ['m1', 'peer'] })
-  const [m1, peer] = [cluster.host('m1'), cluster.host('peer')]
+  const m1 = cluster.host('m1')
+  const peer = cluster.host('peer')
   await peer.killDaemon('SIGTERM')
   const folder = join(peer.host.stateDir, 'docker')
   sockets = [`${folder}.sock`, m1.socket]
@@ -93,7 +94,8 @@ function compare(path: string, theirs: unknown, ours: unknown): readonly string[
   if (isDeepStrictEqual(theirs, ours) || CHOSEN.test(path)) return []
   if (![theirs, ours].every((each) => typeof each === 'object' && each !== null))
     return [`${path}: ${format(theirs)} in dockerd, ${format(ours)} here`]
-  const [left, right] = [theirs as Json, ours as Json]
+  const left = theirs as Json
+  const right = ours as Json
   return Object.keys({ ...left, ...right }).flatMap((key) => compare(`${path}.${key}`, left[key], right[key]))
 }
 

@@ -14,7 +14,8 @@ let w1: TestHost
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2svc', prefix: '198.18.87', hosts: ['m1', 'w1', 'w2'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
 })

@@ -16,7 +16,8 @@ import {
 import { Terminal } from '../kit/terminal.ts'
 
 const CLIENTS = { docker: DOCKER, 'docker 20.10': DOCKER_20_10, essaim: join(PRODUCT, 'bin/essaim') } as const
-const [ROWS, COLUMNS] = [31, 91]
+const ROWS = 31
+const COLUMNS = 91
 const BYTES_THROUGH = 20_000_000
 
 let cluster: TestCluster

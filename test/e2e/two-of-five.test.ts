@@ -39,7 +39,8 @@ async function loseTwo(
     },
     TIMEOUT_MS,
   )
-  const [lost, staying] = [states.slice(0, 2), states.slice(2)]
+  const lost = states.slice(0, 2)
+  const staying = states.slice(2)
   try {
     for (const { host, pid } of lost) await lose(host, pid)
     await leaderAmong(staying.map(({ host }) => host))

@@ -41,7 +41,9 @@ let [m1, m2, m3] = [] as unknown as [TestHost, TestHost, TestHost]
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2user', hosts: ['m1', 'm2', 'm3'] })
-  ;[m1, m2, m3] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3')]
+  m1 = cluster.host('m1')
+  m2 = cluster.host('m2')
+  m3 = cluster.host('m3')
   // The contexts lead to m2, a follower, so every call passes through the leader.
   users = new TestUsers(cluster, m2)
   await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage('shop:1', [m1])])

@@ -31,7 +31,9 @@ import { openSession, RECOVERY_KEY, saveFolder } from '../kit/backup-targets.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'backup-escape-'))
 const newFolder = (): string => mkdtempSync(join(root, 'f'))
-const [url, host, volume] = [newFolder(), newFolder(), newFolder()]
+const url = newFolder()
+const host = newFolder()
+const volume = newFolder()
 const NEW = 'f'.repeat(64)
 let session: TargetSession
 let snapshot: string
@@ -213,7 +215,9 @@ test('a restore does not write through a link to the host', async () => {
   mkdirSync(join(forged, 'link'))
   writeFileSync(join(forged, 'link/secret'), 'overwritten', { mode: 0o777 })
   const id = await saveFolder(session, 'volume-own', forged)
-  const [confined, control, victim] = [newFolder(), newFolder(), newFolder()]
+  const confined = newFolder()
+  const control = newFolder()
+  const victim = newFolder()
   mkdirSync(join(control, 'volume'))
   symlinkSync(victim, join(control, 'volume/link'))
   resticByHand('restore', id, '--target', control)

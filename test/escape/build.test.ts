@@ -127,7 +127,8 @@ describe('RUN mounts no host folder', () => {
 
   test('RUN mounts no host folder with a name that the runtime reads differently', async () => {
     assertOwnFiles(await mounted('/\uFFFD', '/?', 'source=/${PAIR%?}'))
-    const [rounded, exact] = [`/a:${String(2 ** 64)}`, `/a:${String(2n ** 64n - 1n)}`]
+    const rounded = `/a:${String(2 ** 64)}`
+    const exact = `/a:${String(2n ** 64n - 1n)}`
     assertOwnFiles(await mounted(rounded, exact, `source=${rounded}`))
   })
 

@@ -99,7 +99,8 @@ async function refuses(attempts: readonly (readonly [change: Json, message: RegE
   await mallory.ok('POST /services/create', { ...PLAIN, Name: 'shop_base' })
   try {
     for (const [change, message] of attempts) {
-      const [spec, what] = [merge(PLAIN, change) as Json, JSON.stringify(change).slice(0, 300)]
+      const spec = merge(PLAIN, change) as Json
+      const what = JSON.stringify(change).slice(0, 300)
       assertRefused(await mallory.call('POST /services/create', spec), message, `create ${what}`)
       if (!('Name' in change))
         assertRefused(await update('shop_base', { ...spec, Name: 'shop_base' }), message, `update ${what}`)
@@ -447,7 +448,8 @@ test("a deployer's routes neither use nor replace the middlewares, balancers, lo
     await mallory.ok('DELETE /services/shop_try')
     return text
   }
-  const [ROUTER, MINE] = ['traefik.http.routers.r', 'traefik.http.middlewares.mine']
+  const ROUTER = 'traefik.http.routers.r'
+  const MINE = 'traefik.http.middlewares.mine'
   const mine = (option: string, value: string): Json => ({
     [`${ROUTER}.middlewares`]: 'mine',
     [`${MINE}.${option}`]: value,

@@ -7,10 +7,12 @@ import type { ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { eventually } from '../kit/cluster.ts'
 import { GIT_TOKEN, GitScene, type CommitFiles } from '../kit/git.ts'
 
-const [HOST_SECRET, PASSWORD] = ['secret-of-the-node', 'password-of-production']
+const HOST_SECRET = 'secret-of-the-node'
+const PASSWORD = 'password-of-production'
 let scene: GitScene
 /** Files of the node. */
-let [secretFile, marker] = ['', '']
+let secretFile = ''
+let marker = ''
 
 /** A service that starts no task, so that its release ends at once. */
 const compose = (service = '', rest = ''): string =>
@@ -81,7 +83,8 @@ test('a commit that unpacks to billions of files, or to gigabytes of variables, 
   const lines = Array.from({ length: 28 }, (_, at) => `V${at + 1}=\${V${at}}\${V${at}}`)
   await refusalOf({ '.env': ['V0=0123456789', ...lines].join('\n'), 'compose.yaml': compose('command: $V28') })
   const good = scene.commit('shop', { '.env': null, 'compose.yaml': compose() })
-  let [kind, id] = ['100644 blob', scene.git('shop', ['hash-object', '-w', '--stdin'], 'x')]
+  let kind = '100644 blob'
+  let id = scene.git('shop', ['hash-object', '-w', '--stdin'], 'x')
   for (let level = 0; level < 10; level += 1, kind = '040000 tree')
     id = scene.git(
       'shop',
@@ -163,7 +166,8 @@ test('the token follows neither a redirect nor a new address, and no address lea
 test("a deployer gets no credentials, no inner server, no admin's rights and no other stack through a repository", async () => {
   await scene.users.add('mallory', '--role deployer --stack shop')
   await scene.users.add('small', '--role deployer --stack shop --limit-tasks 2')
-  const [mallory, URL] = [scene.users.client('mallory'), `https://${scene.address}:8443/public.git`]
+  const mallory = scene.users.client('mallory')
+  const URL = `https://${scene.address}:8443/public.git`
   const { text } = await mallory.ok('GET /stacks/shop/git')
   assert(text.includes('shop-preview-x') && !text.includes(GIT_TOKEN))
   assert.match((await mallory.ok('GET /services')).text, /shop-preview-x_app/)

@@ -8,7 +8,8 @@ import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, TIMEOUT_MS } from './attacked-host.ts'
 
 const host = new AttackedHost('h')
-const [storage, remote] = [host.path('storage'), host.path('remote')]
+const storage = host.path('storage')
+const remote = host.path('remote')
 let server: ChildProcess
 
 before(async () => {

@@ -89,8 +89,10 @@ test('an archive cannot give its image the digest of another image', async () =>
 })
 
 test('a manifest cannot attach its own blobs to the layers of another image', async () => {
-  const [base, top] = [rawTar({ name: 'base' }), rawTar({ name: 'top' })]
-  const [config, evil] = [configOf([base]), gzipSync(rawTar({ name: 'evil' }))]
+  const base = rawTar({ name: 'base' })
+  const top = rawTar({ name: 'top' })
+  const config = configOf([base])
+  const evil = gzipSync(rawTar({ name: 'evil' }))
   assert.match(await pull('app', configOf([base, top]), [gzipSync(base), gzipSync(top)]), /Downloaded newer/)
   // At the second time, the blob is already here.
   for (const name of ['first', 'second']) assert.match(await pull(name, config, [evil]), /don't match image config/)
@@ -133,7 +135,8 @@ test('configs cannot fill the memory of a node', async () => {
 })
 
 test('CVE-2026-93318: an image cannot supply the content for the layer of another image', async () => {
-  const [honest, poison] = [rawTar({ name: 'f', data: 'honest' }), rawTar({ name: 'f', data: 'poison' })]
+  const honest = rawTar({ name: 'f', data: 'honest' })
+  const poison = rawTar({ name: 'f', data: 'poison' })
   assert.match(await pull('poison', configOf([honest]), [gzipSync(poison)]), /"error"/)
   assert.doesNotMatch(await load(...saved(configOf([honest]), [poison], ['poison:1'])), /Loaded image/)
   assert.doesNotMatch(await pull('honest', configOf([honest]), [gzipSync(honest)]), /"error"/)

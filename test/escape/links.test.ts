@@ -65,7 +65,8 @@ describe('docker cp', () => {
   }
 
   test('docker cp does not follow a link into a part of a host folder that is mounted read-only', async () => {
-    const [shared, fixed] = [folder('partly'), folder('partly/fixed')]
+    const shared = folder('partly')
+    const fixed = folder('partly/fixed')
     const script = 'cd /h; ln -s fixed bad; mkdir open; ln -s open good'
     await afterScript(script, binding(`${shared}:/h`, `${fixed}:/h/fixed:ro`), async (id) => {
       assert.notEqual(await status('PUT', id, '/h/bad'), 200)
@@ -143,7 +144,8 @@ describe('the source of a bind mount inside a folder that a container can write 
   test('the source of a bind mount in a folder that a container can write to can be a link that stays in that folder, a file, or missing', async () => {
     writeFileSync(`${folder('certs/archive')}/1.pem`, 'certificate')
     symlinkSync('../archive/1.pem', `${folder('certs/live')}/cert.pem`)
-    const [certs, file] = [host.path('certs'), host.path('certs/live/cert.pem')]
+    const certs = host.path('certs')
+    const file = host.path('certs/live/cert.pem')
     const id = await host.launch(
       'cat /pem; touch /new/made',
       binding(`${certs}:/all`, `${file}:/pem:ro`, `${certs}/a/b:/new`),
@@ -200,7 +202,8 @@ describe('a link that a removed container has left', () => {
   })
 
   test("a link that a removed container has left becomes the user's own when the user creates it again, until a container has had the folder again", async () => {
-    const [shared, link] = [folder('renewed'), host.path('renewed/data')]
+    const shared = folder('renewed')
+    const link = host.path('renewed/data')
     const read = async (): Promise<string> => {
       const id = await host.create('cat /m/file', binding(`${link}:/m:ro`))
       const { status, text } = await host.daemon.call('POST', `/containers/${id}/start`)

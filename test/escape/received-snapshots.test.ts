@@ -15,7 +15,8 @@ import { Pool } from '../../src/data/replication/pool.ts'
 import { SnapshotStore } from '../../src/data/replication/snapshot-store.ts'
 import { encodeStream, subvolume, type StreamCommand } from '../kit/btrfs-stream.ts'
 
-const [GOOD, NEXT] = ['0-1-aaaaaaaa', '0-2-bbbbbbbb']
+const GOOD = '0-1-aaaaaaaa'
+const NEXT = '0-2-bbbbbbbb'
 const SECRET = 'secret'.padEnd(4_096)
 /** The copy of another volume. The attacker knows its id. */
 const VICTIM = subvolume(GOOD)

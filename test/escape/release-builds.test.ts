@@ -128,7 +128,8 @@ test('a deployer cannot read the build log of another stack, and a viewer none',
 
 test("a deployer cannot build on another team's image, by any name or instruction", async () => {
   const built = await bank.imageOf('app')
-  const [id, digest] = [await host.docker('image', 'inspect', '-f', '{{.Id}}', built), built.split('@')[1]]
+  const id = await host.docker('image', 'inspect', '-f', '{{.Id}}', built)
+  const digest = built.split('@')[1]
   for (const Dockerfile of [
     'FROM private:1',
     `FROM ${built}`,

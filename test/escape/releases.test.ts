@@ -32,7 +32,8 @@ before(async () => {
     essaim user add boss --role admin
     essaim user add mallory --role deployer --stack shop --stack mall --image demo --image tools --port 9000 --domain shop.example.org`,
   )
-  ;[mallory, boss] = [users.client('mallory'), users.client('boss')]
+  mallory = users.client('mallory')
+  boss = users.client('boss')
 })
 after(async () => {
   users[Symbol.dispose]()

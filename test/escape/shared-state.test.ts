@@ -206,7 +206,8 @@ describe('tar extracts only the entries that Essaim has checked', () => {
 
 describe('a cached step is not reused', () => {
   test('for a file, after a folder that holds only this file', async () => {
-    const [data, other] = [rawTar({ name: 'unpacked' }), { name: 'y' }]
+    const data = rawTar({ name: 'unpacked' })
+    const other = { name: 'y' }
     await build('FROM box:1\nADD d y /dst/', '', { name: 'd/x.tar', data }, other)
     await build('FROM box:1\nADD x.tar y /dst/', 't=added', { name: 'x.tar', data }, other)
     assert.equal((await host.run('ls /dst', { Image: 'added' })).output, 'unpacked\ny\n')

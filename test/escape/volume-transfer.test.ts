@@ -62,7 +62,8 @@ async function asReceiver(volume: string, script: string): Promise<string> {
 }
 
 test('a program that receives a volume reaches no file of the host through links or ".."', async () => {
-  const [volume, host] = [folder(), hostFolder()]
+  const volume = folder()
+  const host = hostFolder()
   symlinkSync(host, join(volume, 'link'))
   const output = await asReceiver(
     volume,
@@ -104,7 +105,9 @@ test('a confined program ends when the process that started it is killed', async
 })
 
 test('a hostile receiver cannot make the sender follow links to the host, or read another folder', async () => {
-  const [volume, host, loot] = [folder(), hostFolder(), folder()]
+  const volume = folder()
+  const host = hostFolder()
+  const loot = folder()
   symlinkSync(host, join(volume, 'link'))
   writeFileSync(join(volume, 'own'), 'data')
   const [[near, middle], [onward, far]] = await Promise.all([connection(), connection()])
@@ -133,7 +136,8 @@ test('a hostile receiver cannot start the sender as a receiver', async () => {
 })
 
 test('a hostile list of changed files touches nothing outside the staged volume', async () => {
-  const [volume, host] = [folder(), hostFolder()]
+  const volume = folder()
+  const host = hostFolder()
   symlinkSync(host, join(volume, 'link'))
   symlinkSync(join(host, 'secret'), join(volume, 'file'))
   mkdirSync(join(volume, 'sub'))

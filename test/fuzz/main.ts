@@ -68,7 +68,8 @@ async function main(only: PortName | undefined): Promise<number> {
     const until = values.seconds === undefined ? Infinity : performance.now() + number('seconds', 60) * 1_000
     const ports = only === undefined ? session.ports : [only]
     process.stdout.write(`seed ${seed}: ${ports.length} ports\n`)
-    let [count, failed] = [0, 0]
+    let count = 0
+    let failed = 0
     // A single round uses the given seed directly, so that a failure can be repeated.
     for (const each of rounds === 1 && only !== undefined ? [{ port: only, seed }] : roundsOf(ports, seed)) {
       if (count >= rounds || performance.now() > until) break
@@ -97,7 +98,8 @@ async function begin(
   cluster: TestCluster,
   tls: { readonly certificate: string; readonly key: string },
 ): Promise<FuzzSession> {
-  const [manager, worker] = [cluster.host('m1'), cluster.host('w1')]
+  const manager = cluster.host('m1')
+  const worker = cluster.host('w1')
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
   await manager.docker('network', 'create', '--driver', 'overlay', 'net')
@@ -136,7 +138,8 @@ function serverCertificate(folder: string): {
   readonly certificate: string
   readonly key: string
 } {
-  const [file, keyFile] = [join(folder, 'api.crt'), join(folder, 'api.key')]
+  const file = join(folder, 'api.crt')
+  const keyFile = join(folder, 'api.key')
   execFileSync(
     'openssl',
     [

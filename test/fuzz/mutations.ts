@@ -64,7 +64,8 @@ export function corruptedParts(recorded: readonly Buffer[]): fc.Arbitrary<readon
     .map(([lists, exchange]) => {
       const parts: Buffer[] = lists.flat()
       if (exchange === undefined || parts.length < 2) return parts
-      const [left, right] = [exchange[0] % parts.length, exchange[1] % parts.length]
+      const left = exchange[0] % parts.length
+      const right = exchange[1] % parts.length
       const kept = parts[left] ?? Buffer.alloc(0)
       parts[left] = parts[right] ?? kept
       parts[right] = kept

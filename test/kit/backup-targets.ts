@@ -65,7 +65,8 @@ const LISTING = `find . -printf '%p %y %m %U:%G %n %l %T@\\n' | sort; getfattr -
 
 /** Saves two versions of a folder, deletes the first, and restores the second. */
 export async function roundTrip(target: Partial<BackupTarget>, root: string): Promise<void> {
-  const [source, restored] = [mkdtempSync(join(root, 'source')), mkdtempSync(join(root, 'restored'))]
+  const source = mkdtempSync(join(root, 'source'))
+  const restored = mkdtempSync(join(root, 'restored'))
   await using session = await openSession(target, root)
   await session.prepare('volume-a')
   writeFileSync(join(source, 'large'), randomBytes(3 << 20))

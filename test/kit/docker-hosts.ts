@@ -10,7 +10,8 @@ import { eventually, PRODUCT, runCommand, TestHost, type CommandResult, type Tes
 /** Starts dockerd on a host. `docker` and `api` of the result talk to it. */
 export async function startDockerd(cluster: TestCluster, host: Host): Promise<TestHost> {
   const engine = new TestHost(host, join(cluster.network.options.sharedRunDir, `${host.name}-docker.sock`), [])
-  const [config, logFile] = [join(host.stateDir, 'docker.json'), join(host.stateDir, 'dockerd.log')]
+  const config = join(host.stateDir, 'docker.json')
+  const logFile = join(host.stateDir, 'dockerd.log')
   const settings = {
     'data-root': join(host.stateDir, 'docker'),
     'cgroup-parent': `${host.cgroup}/docker`,
@@ -42,7 +43,8 @@ export class Laptop {
 
   /** Starts sshd on the hosts. The first one has the name `old`. */
   async allowSsh(hosts: readonly Host[]): Promise<void> {
-    const [key, config] = [join(this.#folder, 'key'), join(this.#folder, 'ssh_config')]
+    const key = join(this.#folder, 'key')
+    const config = join(this.#folder, 'ssh_config')
     await runCommand('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
     const client = `IdentityFile ${key}\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nKexAlgorithms curve25519-sha256`
     writeFileSync(config, `${client}\nHost old\nHostName ${hosts[0]?.address}\n`)
@@ -76,7 +78,8 @@ export class Laptop {
       DOCKER_CONFIG: '/nonexistent',
     }
     const child = spawn(file, args, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
-    const [output, startedMs] = [{ stdout: '', stderr: '' }, performance.now()]
+    const output = { stdout: '', stderr: '' }
+    const startedMs = performance.now()
     let { interrupt } = options
     console.log(`$ ${line}`)
     for (const name of ['stdout', 'stderr'] as const)

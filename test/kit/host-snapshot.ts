@@ -51,7 +51,8 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
 /** Returns the added and removed lines, by kind. */
 export function differences(before: HostSnapshot, after: HostSnapshot): readonly string[] {
   return Object.keys(before).flatMap((kind) => {
-    const [left, right] = [counted(before[kind] ?? []), counted(after[kind] ?? [])]
+    const left = counted(before[kind] ?? [])
+    const right = counted(after[kind] ?? [])
     return [...new Set([...left.keys(), ...right.keys()])].flatMap((line) => {
       const grown = (right.get(line) ?? 0) - (left.get(line) ?? 0)
       return grown === 0 ? [] : [`${kind}: ${grown > 0 ? '+' : ''}${grown} ${line}`]

@@ -26,7 +26,8 @@ export async function putBehindNat(
   host: TestHost,
   kind: 'one-to-one' | 'masquerade',
 ): Promise<Undo> {
-  const [port, prefix] = [portOf(network, host), `198.19.${numberOf(host)}`]
+  const port = portOf(network, host)
+  const prefix = `198.19.${numberOf(host)}`
   const forward = kind === 'one-to-one' ? `ip daddr ${host.address} dnat to ${prefix}.2;` : ''
   await outside(
     network,
@@ -78,7 +79,9 @@ export async function limitMtu(network: HostNetwork, host: TestHost, mtu: number
 
 /** Adds to the round-trip time between a host and all others. The host must not be behind NAT. */
 export async function addDelay(network: HostNetwork, host: TestHost, roundTripMs: number): Promise<Undo> {
-  const [port, n, bridge] = [portOf(network, host), numberOf(host), network.bridgeName]
+  const port = portOf(network, host)
+  const n = numberOf(host)
+  const bridge = network.bridgeName
   const command = [process.execPath, join(ROOT, 'test/kit/delay-line.ts'), `near${n}`, `far${n}`, `${roundTripMs / 2}`]
   const [file, ...args] = network.enterOutside(command)
   const line = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })

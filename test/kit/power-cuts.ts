@@ -18,7 +18,8 @@ export interface Loss {
 /** Cuts the power of the node that runs all databases, and starts it again after the failover. Returns their losses. */
 export async function cutPower(scene: RoundScene): Promise<readonly Loss[]> {
   const { cluster, manager, databases } = scene
-  const [{ host }, successor] = [await databases[0]!.task(), await otherHost(scene, databases[0]!)]
+  const { host } = await databases[0]!.task()
+  const successor = await otherHost(scene, databases[0]!)
   for (const database of databases) {
     if ((await database.task()).host !== host) await essaim(manager, 'volume', 'move', database.volume, host.name)
     await protectedVolume(manager, database.volume)

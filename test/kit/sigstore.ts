@@ -12,7 +12,8 @@ export const SIGNER = {
   Issuer: 'https://login.test',
   SourceRepositoryURI: 'https://git.test/app',
 }
-export const [LOG_URL, TIMESTAMP_URL] = ['https://log.test', 'https://time.test']
+export const LOG_URL = 'https://log.test'
+export const TIMESTAMP_URL = 'https://time.test'
 const IN_TOTO = 'application/vnd.in-toto+json'
 
 const newKeys = (): KeyPairKeyObjectResult => generateKeyPairSync('ec', { namedCurve: 'P-256' })

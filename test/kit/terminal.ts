@@ -64,7 +64,8 @@ export class Terminal implements Disposable {
     args: readonly string[],
     { env = {}, rows = 24, columns = 80 }: TerminalOptions = {},
   ): Terminal {
-    const [master, slave]: [[number], [number]] = [[-1], [-1]]
+    const master: [number] = [-1]
+    const slave: [number] = [-1]
     if (cOpenpty(master, slave, null, null, sizeOf(rows, columns)) !== 0)
       throw new Error('cannot open a pseudo-terminal')
     for (const [fd] of [master, slave]) cFcntl(fd, F_SETFD, FD_CLOEXEC)

@@ -63,7 +63,8 @@ test('the drain of a node with a copy, and of one with the volume, is no problem
     const { name } = (await findHolders())[role]
     await m1.docker('node', 'update', '--availability', 'drain', name)
     await delay(3 * DELAY_SECONDS * 1_000)
-    const [problems, { host }] = [await listProblems(m1), await runningTask(cluster, m1, 'db')]
+    const problems = await listProblems(m1)
+    const { host } = await runningTask(cluster, m1, 'db')
     await m1.docker('node', 'update', '--availability', 'active', name)
     assert.notEqual(host.name, name)
     assert.deepEqual([problems, listAlerts()], [[], []], role)

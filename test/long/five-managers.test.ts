@@ -119,7 +119,8 @@ test(`${ROUNDS} rounds of demotion and promotion, the leader in every other one:
     const others = hosts.filter((host) => host !== leader)
     const demoted = round % 2 === 0 ? leader : (others[round % others.length] ?? leader)
     const staying = hosts.filter((host) => host !== demoted)
-    const [by, witness] = [staying[round % staying.length], staying[(round + 1) % staying.length]]
+    const by = staying[round % staying.length]
+    const witness = staying[(round + 1) % staying.length]
     assert.ok(by && witness)
     const writers = new Writers([by, witness], `r${round}`)
     await writers.goOn()

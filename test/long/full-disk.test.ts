@@ -15,7 +15,8 @@ const TIMEOUT_MS = 180_000
 
 test('old images of services are removed to make space for a new one', async () => {
   await using cluster = await TestCluster.start({ name: 'longdisk', prefix: '198.18.67', hosts: ['m1', 'w1'] })
-  const [manager, worker] = [cluster.host('m1'), cluster.host('w1')]
+  const manager = cluster.host('m1')
+  const worker = cluster.host('w1')
   await worker.killDaemon('SIGTERM')
   await worker.host.run(['mount', '-t', 'tmpfs', '-o', `size=${DISK_MB}m`, 'disk', worker.dataRoot])
   await worker.startDaemon()

@@ -50,7 +50,8 @@ test('a repository that has moved is still followed, and a deleted branch change
 })
 
 test('with SSH, commit statuses go to the page that --git-web-url names', async () => {
-  const [{ hostKey }, commit] = [await scene.serveSsh(), scene.commit('web', idle('user: web'))]
+  const { hostKey } = await scene.serveSsh()
+  const commit = scene.commit('web', idle('user: web'))
   const flags = `--git-web-url https://${scene.address}:8443/team/web --git-ca ca.pem --git-token-file token`
   await scene.run(`essaim stack grant web --image base
     essaim stack deploy -d --git ${scene.sshUrl('web')} --git-host-key '${hostKey}' ${flags} web`)
@@ -65,7 +66,8 @@ test('with SSH, commit statuses go to the page that --git-web-url names', async 
 })
 
 test('--git-registry lets releases run private images, and build on them', async () => {
-  const [registry, { users }] = ['127.0.0.1:5001', scene]
+  const registry = '127.0.0.1:5001'
+  const { users } = scene
   const settings = `version: 0.1\nstorage: { inmemory: {} }\nhttp: { addr: '${registry}' }\nauth:\n${htpasswd(users)}`
   users.write('registry.yml', settings)
   scene.host.host.spawn(['docker-registry', 'serve', `${users.folder}/registry.yml`], { logFile: '/dev/null' })

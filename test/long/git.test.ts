@@ -74,7 +74,8 @@ test('a rollback and a change by hand are drift, and stay until the next release
 test('a commit that has failed is not tried again, also not by the next leader, which deploys the fix', async () => {
   const broken = await scene.push('shop', { 'deploy/compose.yaml': siteCompose(HOST, '    command: "false"') })
   assert.equal(broken.State, 'failed')
-  const [releases, m1] = [await countReleases('shop'), scene.host]
+  const releases = await countReleases('shop')
+  const m1 = scene.host
   await m1.host.kill()
   scene.host = scene.cluster.host('m2')
   await eventually('a leader', () => scene.read('shop'), 60_000)

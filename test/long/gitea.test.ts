@@ -14,7 +14,8 @@ const skip = spawnSync('gitea', ['--version']).error !== undefined && 'Gitea is 
 
 /** Returns the address of the server, and writes a token of its user `ada` to the file `token`. */
 async function startGitea(scene: GitScene): Promise<string> {
-  const [{ folder }, origin] = [scene.users, `https://${scene.address}:3000`]
+  const { folder } = scene.users
+  const origin = `https://${scene.address}:3000`
   const server = `PROTOCOL=https\nHTTP_PORT=3000\nROOT_URL=${origin}/\nCERT_FILE=${folder}/tls.pem\nKEY_FILE=${folder}/tls.pem\nDISABLE_SSH=true`
   const others =
     '[database]\nDB_TYPE=sqlite3\n[security]\nINSTALL_LOCK=true\n[webhook]\nALLOWED_HOST_LIST=*\n[log]\nLEVEL=error'

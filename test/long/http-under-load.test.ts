@@ -33,7 +33,8 @@ async function changeRoutes(cluster: TestCluster, manager: TestHost, change: num
 
 test('five rolling updates, a drain, a leader failure and 100 route changes lose no request', async (t) => {
   await using cluster = await TestCluster.start({ name: 'httpload', hosts: ['m1', 'm2', 'm3'] })
-  const [leader, manager] = [cluster.host('m1'), cluster.host('m2')]
+  const leader = cluster.host('m1')
+  const manager = cluster.host('m2')
   await cluster.formSwarm(['m1', 'm2', 'm3'])
   await importServers(cluster.hosts, 'graceful', UPDATES + 1)
   assert.equal((await manager.api('POST', '/http/enable', {})).status, 200)

@@ -82,7 +82,8 @@ const comment = (text: string): Promise<string> =>
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'lmigc', prefix: '198.18.215', hosts: ['m1'] })
-  ;[m1, laptop] = [cluster.host('m1'), new Laptop(cluster)]
+  m1 = cluster.host('m1')
+  laptop = new Laptop(cluster)
   const host = await cluster.network.addHost('old', 21)
   ;[beside, old] = await Promise.all([
     startDockerd(cluster, m1.host),

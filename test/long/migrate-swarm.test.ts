@@ -116,7 +116,9 @@ async function startWriter(): Promise<void> {
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'lmigs', prefix: '198.18.214', hosts: ['m1', 'w1'] })
-  ;[m1, w1, laptop] = [cluster.host('m1'), cluster.host('w1'), new Laptop(cluster)]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
+  laptop = new Laptop(cluster)
   const hosts = [await cluster.network.addHost('old1', 21), await cluster.network.addHost('old2', 22)]
   ;[old1, old2] = await Promise.all([
     startDockerd(cluster, hosts[0]!),
@@ -127,7 +129,8 @@ before(async () => {
   await old1.docker('swarm', 'init', '--advertise-addr', old1.address)
   await cluster.join(old2, old1, await old1.docker('swarm', 'join-token', '-q', 'worker'))
   await Promise.all([loadImages([old2], 'postgres'), cluster.importDemoImage('box:1', [old1])])
-  const [folder, archive] = [old1.host.stateDir, join(old1.host.stateDir, 'box.tar')]
+  const folder = old1.host.stateDir
+  const archive = join(old1.host.stateDir, 'box.tar')
   await old1.docker('save', '-o', archive, 'box:1')
   await old2.docker('load', '-i', archive)
   for (const [name, data] of Object.entries({

@@ -12,7 +12,9 @@ const LIMIT = { timeout: 600_000 }
 const KEY = `SWMBAK-1-${'C'.repeat(43)}`
 
 async function threeManagers(swarm: TestSwarm): Promise<readonly [TestNode, TestNode, TestNode]> {
-  const [one, two, three] = [await swarm.add(), await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
+  const three = await swarm.add()
   await one.init()
   const { manager } = await one.tokens()
   await two.join(one, manager)
@@ -71,7 +73,8 @@ test(
   async () => {
     await using swarm = new TestSwarm()
     const [one, two, three] = await threeManagers(swarm)
-    const [backup, tokens] = [await one.backup(KEY), await one.tokens()]
+    const backup = await one.backup(KEY)
+    const tokens = await one.tokens()
     for (const node of [two, three, one]) await node.stopDaemon()
     const spare = await swarm.add(one.address)
     await spare.restore(Readable.from(backup), KEY)

@@ -13,7 +13,8 @@ let [m1, w1] = [] as unknown as [TestHost, TestHost]
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'longmis', hosts: ['m1', 'w1'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1', [m1])])
   await users.run('local', 'essaim http enable')

@@ -15,7 +15,8 @@ const NODES = ['node1', 'node2', 'node3']
 test('the guide to replicated volumes works when the leader fails together with the volume', async () => {
   await using cluster = await TestCluster.start({ name: 'e2rpage', hosts: NODES })
   await Promise.all([cluster.formSwarm(NODES), loadImages(cluster.hosts, 'postgres')])
-  const [node1, node3] = [cluster.host('node1'), cluster.host('node3')]
+  const node1 = cluster.host('node1')
+  const node3 = cluster.host('node3')
   using shell = new Shell(node3)
   const commands = (heading: string): readonly string[] =>
     PAGE.get(heading) ?? assert.fail(`no commands in "${heading}"`)

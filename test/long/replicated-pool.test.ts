@@ -95,7 +95,8 @@ scenario('the pools of a volume and of its copy grow while a task writes more th
 })
 
 scenario('after the loss of all machines, a replicated volume is restored, gets a copy, and fails over', async () => {
-  const [target, keyFile] = [join(folder, 'target'), join(folder, 'key')]
+  const target = join(folder, 'target')
+  const keyFile = join(folder, 'key')
   await create('site', 'wait=12s')
   await backupsOf(manager, 'site')
   writeFileSync(keyFile, /ESSAIM-1\S+/.exec(await essaim(manager, 'backup', 'enable', '--to', target))![0])

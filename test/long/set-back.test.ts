@@ -24,7 +24,8 @@ let w1: TestHost
 
 before(async () => {
   cluster = await TestCluster.start({ name: 'longback', hosts: ['m1', 'w1', 'w2'] })
-  ;[m1, w1] = [cluster.host('m1'), cluster.host('w1')]
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
   await m1.docker('node', 'update', '--availability=pause', 'w2')
   for (const [name, options] of Object.entries(SERVICES)) {

@@ -58,7 +58,8 @@ function throttle({ number }: SlowDisk, writesPerSecond: number): void {
 }
 
 function makeDisk(name: string): SlowDisk {
-  const [image, mountPoint] = [path.join(folder, `${name}.img`), path.join(folder, name)]
+  const image = path.join(folder, `${name}.img`)
+  const mountPoint = path.join(folder, name)
   fs.mkdirSync(mountPoint)
   fs.writeFileSync(image, '')
   fs.truncateSync(image, DISK_MIB << 20)

@@ -5,7 +5,10 @@ import { TestSwarm, until, type TestNode } from '../integration/manager/swarm-no
 
 test('a manager that knows only of a demotion follows that node when it leads again', async () => {
   await using swarm = new TestSwarm({ agents: true })
-  const [one, two, stale, former] = [await swarm.add(), await swarm.add(), await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
+  const stale = await swarm.add()
+  const former = await swarm.add()
   const becomes = async (node: TestNode, role: NodeRole, managers: number): Promise<void> => {
     await two.setRole(node.id, role)
     await until(

@@ -177,10 +177,8 @@ test('a lost quorum is recovered from a survivor, and a manager that was removed
     await m1.docker('swarm', 'join-token', '-q', 'worker'),
     await m1.docker('swarm', 'join-token', '-q', 'manager'),
   ]
-  const [id2, id3] = [
-    await m2.docker('info', '--format', '{{.Swarm.NodeID}}'),
-    await m3.docker('info', '--format', '{{.Swarm.NodeID}}'),
-  ]
+  const id2 = await m2.docker('info', '--format', '{{.Swarm.NodeID}}')
+  const id3 = await m3.docker('info', '--format', '{{.Swarm.NodeID}}')
   await die(m2)
   await die(m3)
   await eventually('the quorum to be lost', async () =>

@@ -88,7 +88,8 @@ export class SafetyCheckers {
   }
 
   #compare(a: SimNode, b: SimNode): void {
-    const [one, two] = [a.driver.core.log, b.driver.core.log]
+    const one = a.driver.core.log
+    const two = b.driver.core.log
     let agree = false
     const last = Math.min(one.lastIndex, two.lastIndex)
     for (let index = last; index > Math.max(one.offset, two.offset, last - WINDOW); index -= 1) {

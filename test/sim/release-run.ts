@@ -100,7 +100,8 @@ class ReleaseRun {
   async #release(kind: Kind): Promise<void> {
     const { scene } = this
     const { cluster } = scene
-    const [before, firstStart] = [scene.listRunning(), scene.starts.length]
+    const before = scene.listRunning()
+    const firstStart = scene.starts.length
     const kept = (await scene.history()).filter(({ State }) => State === 'complete')
     const target = kind === 'rollback' ? cluster.pick(kept)?.Number : undefined
     const stack = toStack((this.#version += 1), kind)
@@ -147,7 +148,8 @@ class ReleaseRun {
   async #sendAndDie(request: ReleaseRequest): Promise<Release | undefined> {
     const { scene } = this
     const { cluster } = scene
-    const [[before], client] = [await scene.history(), new AbortController()]
+    const [before] = await scene.history()
+    const client = new AbortController()
     cluster
       .pick(cluster.up())
       ?.ask(ControlService.createRelease, request, client.signal)
@@ -166,7 +168,8 @@ class ReleaseRun {
     const { scene } = this
     const { random, clock } = scene.cluster
     const read = () => scene.view.get('release', `shop/${release.Number}`)
-    const [killPercent, cancelAt] = [[100, 30, 10][random.below(3)] ?? 0, random.below(12)]
+    const killPercent = [100, 30, 10][random.below(3)] ?? 0
+    const cancelAt = random.below(12)
     const hitsBuilder = hitsWorker && release.Steps[0]?.Kind === 'build' && random.below(3) > 0
     const workerAt = hitsWorker && !hitsBuilder ? random.below(12) : undefined
     if (hitsBuilder) await this.#hitBuilder()

@@ -197,7 +197,8 @@ export class ReleaseScene {
     const stores = [...this.cluster.managers.values()].flatMap(({ manager }) => manager?.store ?? [])
     const task = stores.map((store) => store.view((view) => view.get('task', taskId))).find(Boolean)
     if (task?.spec?.runtime?.$case !== 'container' || this.starts.some((each) => each.taskId === taskId)) return
-    const [{ image, env }, service] = [task.spec.runtime.value, task.serviceAnnotations?.name ?? '']
+    const { image, env } = task.spec.runtime.value
+    const service = task.serviceAnnotations?.name ?? ''
     this.starts.push({ service, image, taskId, worker, beside: this.running(service).map((each) => each.taskId) })
     const [exitCode, runsMs = 0] = env.map((line) => Number(line.split('=')[1]))
     if (exitCode === undefined) return

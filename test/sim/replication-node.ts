@@ -268,7 +268,8 @@ class SimDaemon extends SimProcess {
   }
 
   #maybeStartTask(): void {
-    const [node, known] = [this.#node, this.#known]
+    const node = this.#node
+    const known = this.#known
     const data = node.data.get(known?.dataId ?? -1)
     if (node.container || !data || known?.ownerId !== node.id || node.lockedFor > 0 || this.#isStopping) return
     if (this.#members.get('data')?.record.epoch !== known.epoch || this.#deadlineMs() <= this.#nowMs) return
@@ -338,10 +339,8 @@ class SimDaemon extends SimProcess {
       const moment = String(this.#scene.nextId()).padStart(8, '0')
       const held = [...this.#held.values()].flat()
       const names = VOLUME_IDS.map((id) => {
-        const [own, name] = [
-          this.#node.snapshots.get(id)!,
-          protocol.nameNextSnapshot(this.#node.names(id), epoch, moment),
-        ]
+        const own = this.#node.snapshots.get(id)!
+        const name = protocol.nameNextSnapshot(this.#node.names(id), epoch, moment)
         own.set(name, head)
         for (const old of protocol.planOwnerPruning([...own.keys()], held)) own.delete(old)
         return name
@@ -372,7 +371,9 @@ class SimDaemon extends SimProcess {
     this.#sending.set(nodeId, this.#nowMs)
     this.#held.set(nodeId, names)
     const send = (index: number): void => {
-      const [id, name, peer] = [VOLUME_IDS[index], names[index]!, this.#peer(nodeId)]
+      const id = VOLUME_IDS[index]
+      const name = names[index]!
+      const peer = this.#peer(nodeId)
       if (id === undefined) {
         if (this.#members.get('data')?.record.epoch !== epoch) return
         for (const [at, each] of VOLUME_IDS.entries()) this.#members.get(each)?.markSent(nodeId, names[at]!, equalAtMs)

@@ -50,7 +50,8 @@ class ReplicationRun implements SimScene {
     })
     this.machines = Array.from({ length: 3 + world.random.below(3) }, (_, index) => new SimNode(this, `n${index}`))
     this.managers = this.machines.slice(0, world.pick([1, 2, 3, 3, 3]))
-    const [owner, first] = [world.pick(this.machines), { atMs: 0, earlier: undefined }]
+    const owner = world.pick(this.machines)
+    const first = { atMs: 0, earlier: undefined }
     owner.data.set(0, { head: first, origin: undefined })
     this.users = new SimUsers(world, first)
     const empty = { records: new Map(), operation: undefined, drained: '', recoveredAtMs: 0 }

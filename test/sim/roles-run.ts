@@ -45,7 +45,8 @@ class RolesRun {
     const recoveryAt = random.below(6 * EVENTS)
     for (let count = 0; count < EVENTS && checkers.violations.length === 0; count += 1) {
       if (count === recoveryAt) await this.#forceNewCluster()
-      const [node, fault] = [this.scene.pick(this.#nodes), this.scene.pick(Object.entries(this.#faults))]
+      const node = this.scene.pick(this.#nodes)
+      const fault = this.scene.pick(Object.entries(this.#faults))
       if (!node || !fault) continue
       if (random.below(2) === 0) await this.#changeRole(node)
       else {
@@ -153,7 +154,8 @@ class RolesRun {
     for (const node of this.#nodes) {
       const trouble = this.#trouble(node)
       const { record, certificate, process, loop } = node
-      const [managers, phase] = [record.managers.map(({ address }) => address), process.state?.phase]
+      const managers = record.managers.map(({ address }) => address)
+      const phase = process.state?.phase
       const raft = process.member?.isStarted === true ? process.member.driver?.status() : undefined
       const facts = JSON.stringify({ raft, role: record.role, certificate, phase, managers, failure: loop?.failure })
       if (trouble !== undefined) checkers.found(`${node.nodeId} ${trouble}: ${facts}`)

@@ -81,7 +81,8 @@ class VolumesRun implements DataObserver {
   opened(worker: VolumeWorker, taskId: string, writer: Writer): void {
     const { slot, volumes } = writer
     for (const { name, marks } of volumes) {
-      const [found, written] = [marks.get(slot) ?? 0, this.#written.get(`${slot}/${name}`) ?? 0]
+      const found = marks.get(slot) ?? 0
+      const written = this.#written.get(`${slot}/${name}`) ?? 0
       if (found !== written)
         this.checkers.found(
           `rule 1: ${slot} starts on ${worker.nodeId}, where ${name} has ${found} of ${written} writes`,

@@ -85,7 +85,8 @@ class Wire {
 
   keepAlive(): void {
     const { passage } = this.wires
-    const [a, b] = [this.near.place, this.far.place]
+    const a = this.near.place
+    const b = this.far.place
     const stands =
       a.hasPower && b.hasPower && passage(a.name, b.name) !== undefined && passage(b.name, a.name) !== undefined
     this.#strikes = stands ? 0 : this.#strikes + 1

@@ -22,8 +22,10 @@ const SEGMENTS = ['api', 'admin', 'v1', '12', 'a b', 'é', 'x.php']
 const host = one(...HOSTS)
 const path = fc.array(one(...SEGMENTS), { maxLength: 2 }).map((segments) => `/${segments.join('/')}`)
 const method = one('GET', 'POST', 'PUT', 'DELETE')
-const [name, value] = [one('k', 'mode'), one('1', 'on', 'a b', 'é')]
-const [header, headerValue] = [one('X-A', 'x-b'), one('1', 'on', 'a, b')]
+const name = one('k', 'mode')
+const value = one('1', 'on', 'a b', 'é')
+const header = one('X-A', 'x-b')
+const headerValue = one('1', 'on', 'a, b')
 const client = call('ClientIP', one('127.0.0.1', '127.0.0.8/29', '10.0.0.0/8'))
 
 const SYNTAXES = {

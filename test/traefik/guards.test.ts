@@ -20,7 +20,8 @@ await startApplication()
 const one = fc.constantFrom
 const HOSTS = ['a.test', 'b.test', 'c.test', 'x.d.test', 'y.d.test']
 const PATHS = ['/', '/admin', '/admin/x', '/api']
-const [PROXY, LAN] = ['127.0.0.9', '127.0.0.17']
+const PROXY = '127.0.0.9'
+const LAN = '127.0.0.17'
 const RANGES = '127.0.0.16/29,192.0.2.0/24'
 
 const GUARDS: readonly Labels[] = [

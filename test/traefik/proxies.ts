@@ -192,7 +192,8 @@ export function differences(traefik: Outcome, essaim: Outcome): readonly string[
 function changedValues(traefik: unknown, essaim: unknown, place = ''): readonly string[] {
   if (typeof traefik !== 'object' || typeof essaim !== 'object' || traefik === null || essaim === null)
     return traefik === essaim ? [] : [`${place}: Traefik ${JSON.stringify(traefik)}, Essaim ${JSON.stringify(essaim)}`]
-  const [left, right] = [new Map(Object.entries(traefik)), new Map(Object.entries(essaim))]
+  const left = new Map(Object.entries(traefik))
+  const right = new Map(Object.entries(essaim))
   const keys = new Set([...left.keys(), ...right.keys()])
   return [...keys].flatMap((key) => changedValues(left.get(key), right.get(key), `${place}.${key}`))
 }

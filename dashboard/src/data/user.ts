@@ -15,7 +15,8 @@ export const PageStack = createContext<string | undefined>(undefined)
 
 /** Returns true if the user has this role or a higher one, in the given stack or else in that of the page. */
 export function useMay(role: UserRole, stack?: string): boolean {
-  const [user, ofPage] = [useUser(), useContext(PageStack)]
+  const user = useUser()
+  const ofPage = useContext(PageStack)
   const name = stack ?? ofPage
   const onlyViews = user?.Role === 'deployer' && name !== undefined && user.Grants?.Stacks?.includes(name) !== true
   return onlyViews ? role === 'viewer' : hasRole(user, role)

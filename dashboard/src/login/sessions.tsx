@@ -32,7 +32,8 @@ const COLUMNS: readonly Column<DashboardSession>[] = [
 export function DashboardSessions() {
   const { URL, Warnings = [] } = useLive<DashboardStatus>('/dashboard').data ?? {}
   const sessions = useLive<readonly DashboardSession[]>('/dashboard/sessions')
-  const [[action], [target]] = [useParam('action'), useParam('target')]
+  const [action] = useParam('action')
+  const [target] = useParam('target')
   const ending = action === 'end-session' ? sessions.data?.find(({ ID }) => ID === target) : undefined
   if (URL === '')
     return (
@@ -74,7 +75,8 @@ export function DashboardSessions() {
 function LinkDialog({ isOpen }: { readonly isOpen: boolean }) {
   const [link, setLink] = useState<DashboardLink>()
   const [chosen, choose] = useState<string>()
-  const [own = '', isAdmin] = [useUser()?.Name, useMay('admin')]
+  const own = useUser()?.Name ?? ''
+  const isAdmin = useMay('admin')
   const users = useLive<readonly UserJson[]>(isOpen && isAdmin ? '/users' : undefined).data
   const names = users?.map(({ Spec }) => Spec.Name).sort() ?? [own]
   const User = chosen ?? (names.includes(own) ? own : (names[0] ?? ''))

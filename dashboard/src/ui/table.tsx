@@ -40,7 +40,8 @@ const toClass = ({ title, number, wideOnly }: Column<never>): string =>
 function sortRows<Row>(rows: readonly Row[], sortBy: Column<Row>['sortBy'], sign = 1): readonly Row[] {
   if (sortBy === undefined) return rows
   return rows.toSorted((a, b) => {
-    const [left, right] = [sortBy(a), sortBy(b)]
+    const left = sortBy(a)
+    const right = sortBy(b)
     return sign * (typeof left === 'number' ? left - Number(right) : compareNames(left, String(right)))
   })
 }

@@ -67,7 +67,8 @@ function keepUnknownFields(node: Node, sent: Values, current: Values, version: n
   const merged: Record<string, unknown> = { ...sent }
   for (const { name, node: child } of node.children.values()) {
     const { field } = child
-    const [next, before] = [sent[name], current[name]]
+    const next = sent[name]
+    const before = current[name]
     if (field === undefined || before === undefined) continue
     if (next === undefined) {
       if (field.own === true || (field.since ?? 0) > version) merged[name] = before

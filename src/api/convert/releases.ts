@@ -104,7 +104,8 @@ function toServices(
       const fields = readFields('POST /services/create', json, version)
       const has = (config: string, key: string): boolean => isObject(fields[config]) && Boolean(fields[config][key])
       const name = spec.annotations?.name ?? ''
-      const [hasOrder, hasRollbackOrder] = [has('UpdateConfig', 'Order'), has('RollbackConfig', 'Order')]
+      const hasOrder = has('UpdateConfig', 'Order')
+      const hasRollbackOrder = has('RollbackConfig', 'Order')
       const hasFailureAction = has('UpdateConfig', 'FailureAction')
       return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec }
     })

@@ -165,7 +165,8 @@ const PRUNE_FILTERS = ['until', 'id', 'unused-for', 'label', 'label!']
 /** Returns the size to which the cache must shrink, or Infinity if it is within the limits of the request. */
 async function bytesToKeep({ query }: RouteContext, { builder, freeBytes }: BuildRouteDeps): Promise<number> {
   const reserved = query.integer('reserved-space') ?? query.integer('keep-storage') ?? 0
-  const [maxUsed = 0, minFree = 0] = [query.integer('max-used-space'), query.integer('min-free-space')]
+  const maxUsed = query.integer('max-used-space') ?? 0
+  const minFree = query.integer('min-free-space') ?? 0
   if (maxUsed <= 0 && minFree <= 0) return reserved
   const used = usageTotals({ BuildCache: await builder.cache() }).buildCache.TotalSize
   const excess = Math.max(maxUsed > 0 ? used - maxUsed : 0, minFree - (await freeBytes()))

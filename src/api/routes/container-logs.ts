@@ -20,11 +20,9 @@ function parseTail(text: string | undefined): number | undefined {
 }
 
 function logOptions({ query }: RouteContext): LogOptions {
-  const [tail, sinceNs, untilNs] = [
-    parseTail(query.text('tail')),
-    timeNs(query.text('since')),
-    timeNs(query.text('until')),
-  ]
+  const tail = parseTail(query.text('tail'))
+  const sinceNs = timeNs(query.text('since'))
+  const untilNs = timeNs(query.text('until'))
   return {
     stdout: query.flag('stdout'),
     stderr: query.flag('stderr'),

@@ -179,7 +179,8 @@ async function done(ctx: RouteContext, work: Promise<void>): Promise<void> {
 }
 
 function stopOptions(ctx: RouteContext): { readonly signal?: string; readonly timeoutSeconds?: number } {
-  const [signal, seconds] = [ctx.query.text('signal'), ctx.query.integer('t')]
+  const signal = ctx.query.text('signal')
+  const seconds = ctx.query.integer('t')
   return { ...(signal ? { signal } : {}), ...(seconds === undefined ? {} : { timeoutSeconds: seconds }) }
 }
 
@@ -199,7 +200,8 @@ async function list(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
 
 async function create(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
   const request = createRequestFrom(ctx.version, await readBody(ctx, 'POST /containers/create'))
-  const [name, platform] = [ctx.query.text('name'), ctx.query.text('platform')]
+  const name = ctx.query.text('name')
+  const platform = ctx.query.text('platform')
   const { id: created, warnings } = await engine.create({
     request,
     readOnlyNonRecursive: ctx.version < 44,

@@ -73,7 +73,8 @@ async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink>
 
 async function listSessions(ctx: RouteContext, { control, now }: Deps): Promise<readonly DashboardSession[]> {
   const { users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
-  const [limited, ownHash] = [findLimited(ctx), hashSecret(readBearer(ctx.headers))]
+  const limited = findLimited(ctx)
+  const ownHash = hashSecret(readBearer(ctx.headers))
   return users
     .filter(({ id }) => limited === undefined || id === limited.id)
     .flatMap((user) => user.sessions.map((session) => ({ ...session, user })))

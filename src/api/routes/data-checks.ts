@@ -29,7 +29,8 @@ export async function runDataChecks(
   { control, peers }: DataCheckDeps,
   sent: SentRelease['DataChecks'] = [],
 ): Promise<readonly string[]> {
-  const [checks, { signal }] = [readChecks(caller, sent), caller]
+  const checks = readChecks(caller, sent)
+  const { signal } = caller
   if (checks.length === 0) return []
   const namesOf = (kind: DataCheck['Kind']): string[] => checks.flatMap(({ Kind, Name }) => (Kind === kind ? Name : []))
   const request = { folders: namesOf('no-files'), volumes: namesOf('volume') }

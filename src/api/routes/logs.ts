@@ -51,7 +51,9 @@ function refuse(parameter: string, expected: string): never {
 }
 
 function parseSearch(query: Query, nowMs: number): LogSearch {
-  const [tail, follow, stream] = [query.integer('tail'), query.flag('follow'), query.text('stream') || undefined]
+  const tail = query.integer('tail')
+  const follow = query.flag('follow')
+  const stream = query.text('stream') || undefined
   if (tail !== undefined && (tail < 0 || tail > MAX_LOG_TAIL)) refuse('tail', `0 to ${MAX_LOG_TAIL} is expected`)
   if (stream !== undefined && stream !== 'stdout' && stream !== 'stderr')
     refuse('stream', 'stdout or stderr is expected')

@@ -54,7 +54,8 @@ interface RebootRequest {
 }
 
 const DEFAULT_TIMEOUT_MS = 5 * 60_000
-const [MIN_TIMEOUT_MS, MAX_TIMEOUT_MS] = [30_000, 24 * 3_600_000]
+const MIN_TIMEOUT_MS = 30_000
+const MAX_TIMEOUT_MS = 24 * 3_600_000
 /** A slow node needs a minute to pack its files. */
 const PACK_TIMEOUT_MS = 5 * 60_000
 const MAX_PROBED_PORTS = 16
@@ -172,11 +173,9 @@ async function start(
 
 async function upgrade(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
   const body: UpgradeRequest = await readBody(ctx, 'POST /swarm/upgrade')
-  const [timeoutMs, nodes, { Files = [], Version: version = '' }] = [
-    parseTimeout(body.Timeout),
-    await listNodes(ctx, deps),
-    body,
-  ]
+  const timeoutMs = parseTimeout(body.Timeout)
+  const nodes = await listNodes(ctx, deps)
+  const { Files = [], Version: version = '' } = body
   if (version !== '' && !PACKAGE_VERSION.test(version))
     throw invalidArgument('bad-version', 'Version must look like 1.2.0')
   const files = Files.map((file) => toFile(file, nodes))

@@ -94,7 +94,8 @@ export class ClusterMetrics {
     range: TimeRange,
   ): Promise<{ query: SeriesQuery; isUnknown: boolean }> {
     const by = parseChoice('by', query.text('by') ?? 'service', SERIES_KINDS)
-    const [reference, stack] = [query.text('service'), query.text('stack')]
+    const reference = query.text('service')
+    const stack = query.text('stack')
     if (by === 'node' && (reference ?? stack) !== undefined)
       throw badParameter('by', 'service, task or route if a service or a stack is given')
     if (by === 'node') return { query: { ...range, by }, isUnknown: false }
@@ -171,7 +172,8 @@ function parseRange(query: Query, nowMs: number): TimeRange {
     if (ms === undefined) throw badParameter(name, 'a duration such as 24h, a time in RFC 3339, or Unix seconds')
     return ms
   }
-  const [sinceMs, untilMs] = [parseTime('since', '1h'), parseTime('until', '0s')]
+  const sinceMs = parseTime('since', '1h')
+  const untilMs = parseTime('until', '0s')
   if (sinceMs >= untilMs) throw badParameter('since', 'before "until"')
   const points = query.integer('points') ?? DEFAULT_POINTS
   if (points < 1 || points > MAX_POINTS) throw badParameter('points', `from 1 to ${MAX_POINTS}`)

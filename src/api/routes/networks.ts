@@ -161,7 +161,8 @@ async function inspect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   if (scope !== '' && scope !== network.Scope)
     throw notFound('network-not-found', `network ${ctx.params['id'] ?? ''} not found`)
   const Containers = containersOf(network.Id, deps.plane.sandboxes())
-  const [withStatus, verbose] = [ctx.version >= 52, ctx.query.flag('verbose')]
+  const withStatus = ctx.version >= 52
+  const verbose = ctx.query.flag('verbose')
   const isShared = network.Scope === 'swarm'
   // Only managers know all users of a network of the cluster.
   const usage = isShared && (withStatus || verbose) ? await deps.cluster()?.usage(network.Id, ctx.signal) : undefined

@@ -68,7 +68,8 @@ async function forecast(ctx: RouteContext, { control }: NodeRouteDeps): Promise<
   const others = managers
     .map(apiNode)
     .filter((node) => node.ID !== nodeId && node.ManagerStatus?.Reachability === 'reachable')
-  const [fails, keepsMajority] = [event === 'failure', others.length * 2 > managers.length]
+  const fails = event === 'failure'
+  const keepsMajority = others.length * 2 > managers.length
   const { tasks, volumes } = await control.forecastNode({ nodeId, fails, keepsMajority }, ctx.signal)
   const answer: NodeForecast = {
     KeepsMajority: keepsMajority,

@@ -59,10 +59,8 @@ export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRou
   }
   const inspect = async (ctx: RouteContext): Promise<void> =>
     ctx.json(200, toLocal(await deps.control.getVolume({ reference: referenceOf(ctx) }, ctx.signal)))
-  const [all, one] = [
-    { path: '/volumes', role: 'viewer' },
-    { path: '/volumes/{name...}', role: 'viewer' },
-  ] as const
+  const all = { path: '/volumes', role: 'viewer' } as const
+  const one = { path: '/volumes/{name...}', role: 'viewer' } as const
   return [
     { ...all, method: 'GET', handle: listLocal },
     { ...one, method: 'GET', handle: inspect },

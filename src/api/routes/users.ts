@@ -199,7 +199,8 @@ export async function sendCertificate(
   const whole = { ...request, serverNames: [], caller: callerOf(ctx) }
   const { certificatePem, caPem, notAfterMs, lastDateMs } = await deps.control.issueApiCertificate(whole, ctx.signal)
   await deps.settle()
-  const [Expires, LastDate] = [new Date(notAfterMs).toISOString(), new Date(lastDateMs ?? notAfterMs).toISOString()]
+  const Expires = new Date(notAfterMs).toISOString()
+  const LastDate = new Date(lastDateMs ?? notAfterMs).toISOString()
   return { Certificate: certificatePem, CA: caPem, Expires, LastDate, Address: formatAddress(settings, deps) }
 }
 

@@ -65,7 +65,8 @@ const login: CommandSpec = {
 
 async function joinCluster(cli: Cli, link: string, options: OptionValues): Promise<number> {
   const keys = await import('../context/login.ts')
-  const [context = cli.context.name, name] = [options['context'], options['name']] as (string | undefined)[]
+  const context = (options['context'] as string | undefined) ?? cli.context.name
+  const name = options['name'] as string | undefined
   const { user, reply, ...stored } = await keys.logIn(cli, link, { context, name })
   cli.stdout.write(
     `You are ${user}, with a new key in the context ${stored.context}. ${keys.describeLife(reply)}\n` +

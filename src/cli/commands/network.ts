@@ -88,7 +88,8 @@ const given = (key: string, value: string | undefined): Record<string, string> =
 function contains(subnet: string, address: string): boolean {
   const [bare = ''] = address.split('/')
   if (!ipaddr.isValidCIDR(subnet) || !ipaddr.isValid(bare)) return false
-  const [range, member] = [ipaddr.parseCIDR(subnet), ipaddr.parse(bare)]
+  const range = ipaddr.parseCIDR(subnet)
+  const member = ipaddr.parse(bare)
   return member.kind() === range[0].kind() && member.match(range)
 }
 

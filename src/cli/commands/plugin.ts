@@ -99,7 +99,8 @@ const upgrade: CommandSpec = {
       PluginReference = name,
     } = await cli.client().json<Plugin>('GET', `${path(reference)}/json`)
     if (Enabled) throw failedPrecondition('plugin-enabled', 'the plugin must be disabled before upgrading')
-    const [old, remote] = [taggedImage(PluginReference), taggedImage(given ?? PluginReference)]
+    const old = taggedImage(PluginReference)
+    const remote = taggedImage(given ?? PluginReference)
     cli.stdout.write(`Upgrading plugin ${name} from ${old} to ${remote}\n`)
     const warning =
       old === remote || options['skipRemoteCheck'] === true ? '' : 'Plugin images do not match, are you sure?'

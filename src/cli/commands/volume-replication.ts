@@ -13,7 +13,8 @@ const DETACH = { flags: '--detach', help: 'Exit immediately instead of waiting f
 
 /** Prints the volume's status for as long as `isBusy` holds, and returns the volume afterwards. */
 async function follow(cli: Cli, first: SwarmVolume, isBusy: (volume: SwarmVolume) => boolean): Promise<SwarmVolume> {
-  let [volume, shown] = [first, '']
+  let volume = first
+  let shown = ''
   while (isBusy(volume)) {
     if (volume.Status !== shown && volume.Status !== '') cli.stdout.write(`${volume.Name}: ${volume.Status}\n`)
     shown = volume.Status

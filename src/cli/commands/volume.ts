@@ -120,7 +120,8 @@ const ls: CommandSpec = {
   options: [...LIST_OPTIONS, ALL_NODES, { flags: '--local', help: "Only list this node's volumes (Essaim only)" }],
   async run(cli, _args, options) {
     const filters = parseFilters(options['filter'] as string[] | undefined)
-    const [format, quiet] = [options['format'] as string | undefined, options['quiet'] === true]
+    const format = options['format'] as string | undefined
+    const quiet = options['quiet'] === true
     const isForPeople = format === undefined && !quiet && options['local'] !== true
     const list = (): Promise<SwarmVolume[]> => listSwarmVolumes(cli, filters)
     const ofSwarm = options['allNodes'] === true ? await list() : isForPeople ? await fromSwarm(list) : undefined

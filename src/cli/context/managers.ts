@@ -57,7 +57,8 @@ function listUrls(own: EngineEndpoint, headers: IncomingHttpHeaders): readonly s
       .sort()
   if (own.kind === 'ssh') {
     const { user, port } = own.destination
-    const [before, after] = [user ? `${encodeURIComponent(user)}@` : '', port ? `:${port}` : '']
+    const before = user ? `${encodeURIComponent(user)}@` : ''
+    const after = port ? `:${port}` : ''
     return hostsIn(MANAGERS_HEADER).map((host) => `ssh://${before}${host}${after}`)
   }
   // Only the port for users is on every manager.

@@ -83,7 +83,8 @@ export async function reboot(cli: Cli, Nodes: readonly string[], options: Option
   const client = cli.client()
   if (options['cancel'] === true)
     return follow(cli, options, await client.json<MaintenanceStatus>('POST', '/swarm/maintenance/cancel'), 'stopped')
-  const [Timeout, asked] = [timeoutOf(options), { Nodes, All: options['all'], IfNeeded: options['ifNeeded'] }]
+  const Timeout = timeoutOf(options)
+  const asked = { Nodes, All: options['all'], IfNeeded: options['ifNeeded'] }
   const plan = await client.json<RebootReply>('POST', '/swarm/reboot', { body: { ...asked, Timeout, DryRun: true } })
   if (plan.Nodes.length === 0) cli.stdout.write('No node needs a reboot.\n')
   for (const { Hostname, Interruptions } of plan.Nodes) {
@@ -112,7 +113,9 @@ async function follow(
   first: Pick<MaintenanceStatus, 'ID' | 'State' | 'Message' | 'Error'>,
   wanted: MaintenanceStatus['State'],
 ): Promise<ExitStatus> {
-  let [status, shown, answeredMs] = [first, '', cli.now()]
+  let status = first
+  let shown = ''
+  let answeredMs = cli.now()
   const show = (text: string): void => {
     if (text !== shown) cli.stdout.write(`${toTerminalLine((shown = text))}\n`)
   }

@@ -50,7 +50,8 @@ async function readMembership(machine: SshMachine): Promise<Membership | undefin
 }
 
 function toDelivery(source: PackageSource, { facts }: SshMachine, version = ''): Delivery {
-  const [{ repository }, file] = [source, findFile(source, facts.architecture)]
+  const { repository } = source
+  const file = findFile(source, facts.architecture)
   if (repository) return { from: repository.URL, repository, version }
   if (file !== undefined) return { from: file, stream: createReadStream(file) }
   throw invalidArgument(
@@ -72,7 +73,9 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
   await withMachine(cli, target, async (machine) => {
     const host = await machine.resolveHost()
     const contextName = chooseContextName(cli, host, options['contextName'] as string | undefined)
-    const [client, member, encrypt] = [machine.client(), await readMembership(machine), options['encrypt'] === true]
+    const client = machine.client()
+    const member = await readMembership(machine)
+    const encrypt = options['encrypt'] === true
     if (member === undefined) {
       const delivery = machine.facts.version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
       await install(cli, machine, { delivery, needsWireGuard: encrypt })
@@ -144,7 +147,8 @@ interface Addition {
 }
 
 async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promise<void> {
-  const [client, isManager] = [cli.client(), addition.options['manager'] === true]
+  const client = cli.client()
+  const isManager = addition.options['manager'] === true
   const { NodeID } = (await readMembership(machine)) ?? (await installAndJoin(cli, machine, addition))
   const read = () => client.json<NodeObject>('GET', `/nodes/${encodeURIComponent(NodeID || '-')}`)
   const node = await read().catch(orMissing)
@@ -175,7 +179,8 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
 
 async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition): Promise<Membership> {
   const { swarm, options } = addition
-  const [client, isManager] = [cli.client(), options['manager'] === true]
+  const client = cli.client()
+  const isManager = options['manager'] === true
   const nodes = await client.json<NodeObject[]>('GET', '/nodes')
   const managers = nodes.filter(
     ({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable',

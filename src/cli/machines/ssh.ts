@@ -98,7 +98,8 @@ export class SshMachine implements AsyncDisposable {
 
   /** Sends the input, and returns the script's output. @throws with its error output, if it fails */
   async finish(child: ChildProcessWithoutNullStreams, input?: Readable): Promise<string> {
-    let [stdout, stderr] = ['', '']
+    let stdout = ''
+    let stderr = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => (stdout = (stdout + text).slice(-MAX_OUTPUT_LENGTH)))
     child.stderr.setEncoding('utf8').on('data', (text: string) => (stderr = (stderr + text).slice(-2_000)))
     if (input) input.on('error', (error) => child.emit('error', error)).pipe(child.stdin)

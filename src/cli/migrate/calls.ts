@@ -6,7 +6,8 @@ import { parseText, tree } from '../../shared/compose/values.ts'
 import type { EngineClient } from '../client.ts'
 
 const POLL_MS = 200
-const [FIRST_REMINDER_MS, REMINDER_MS] = [10_000, 30_000]
+const FIRST_REMINDER_MS = 10_000
+const REMINDER_MS = 30_000
 /** An update is refused if the orchestrator has written the service meanwhile. */
 const UPDATE_ATTEMPTS = 5
 

@@ -121,7 +121,8 @@ export async function measure(helpers: Helpers, data: readonly DataItem[], waiti
     String(await run(shell, bash(script, ...paths), waiting))
       .split('\n')
       .map((line) => line.split(' '))
-  const [found, identities] = [new Map<string, DataMeasurement>(), new Map<string, string | undefined>()]
+  const found = new Map<string, DataMeasurement>()
+  const identities = new Map<string, string | undefined>()
   const readers = await startReaders(helpers, data)
   for (const [node, all] of byNode(data, 'from')) {
     const lines = await ask(
@@ -148,7 +149,8 @@ export async function measure(helpers: Helpers, data: readonly DataItem[], waiti
       all.map(({ item }) => item.target),
     )
     for (const [at, { item }] of all.entries()) {
-      const [[, type, identity] = [], known] = [lines[at], found.get(sourceKey(item))]
+      const [, type, identity] = lines[at] ?? []
+      const known = found.get(sourceKey(item))
       const onTarget = identity === identities.get(sourceKey(item)) ? 'same' : type === 'd-' ? 'nothing' : 'files'
       if (known !== undefined) found.set(sourceKey(item), { ...known, onTarget })
     }
@@ -174,7 +176,8 @@ export async function startCopier(
   measurements: ReadonlyMap<string, DataMeasurement>,
   waiting: Waiting,
 ): Promise<Copier> {
-  const [readers, writers] = [await startReaders(helpers, data), await startWriters(helpers, data)]
+  const readers = await startReaders(helpers, data)
+  const writers = await startWriters(helpers, data)
   for (const [node, all] of byNode(data, 'to')) await requireSpace(shellOf(writers, node), all, measurements, waiting)
   const copy = async (item: DataItem, at: number, isLive: boolean, onBytes: (count: number) => void): Promise<void> => {
     const path = `/data/${at}`

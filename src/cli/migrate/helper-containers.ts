@@ -107,7 +107,9 @@ export class Helpers {
   #lock: { readonly id: string; readonly socket: Duplex; readonly timer: NodeJS.Timeout } | undefined
 
   constructor(source: DockerSource, target: EngineClient, waiting: Waiting) {
-    ;[this.#source, this.#target, this.#waiting] = [source, target, waiting]
+    this.#source = source
+    this.#target = target
+    this.#waiting = waiting
   }
 
   /** Takes the lock, and removes what a killed run has left. @throws conflict `migrate-running` */

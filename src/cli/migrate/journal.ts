@@ -49,7 +49,9 @@ export class Journal {
   #versions: readonly { readonly id: string; readonly number: number }[] = []
 
   constructor(target: EngineClient, sourceId: string, requireLock: () => Promise<void>) {
-    ;[this.#target, this.#key, this.#requireLock] = [target, hash('sha256', sourceId).slice(0, 12), requireLock]
+    this.#target = target
+    this.#key = hash('sha256', sourceId).slice(0, 12)
+    this.#requireLock = requireLock
   }
 
   async load(): Promise<void> {
@@ -80,7 +82,8 @@ export class Journal {
     const body = { Name: `essaim-migration-${this.#key}-${number}`, Labels: { [LABEL]: this.#key }, Data }
     const { ID: id } = await this.#target.json<{ ID: string }>('POST', '/configs/create', { body })
     const older = this.#versions
-    ;[this.entries, this.#versions] = [entries, [{ id, number }]]
+    this.entries = entries
+    this.#versions = [{ id, number }]
     for (const each of older) await this.#target.json('DELETE', `/configs/${each.id}`).catch(unlessMissing)
   }
 }

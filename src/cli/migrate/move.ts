@@ -64,7 +64,8 @@ async function continueEarlier(
 ): Promise<readonly string[] | undefined> {
   const { journal, options, say } = session
   for (const migration of journal.entries.migrations) {
-    const [{ phase }, names] = [migration, migration.names.join(', ')]
+    const { phase } = migration
+    const names = migration.names.join(', ')
     if (wanted.length > 0 && !wanted.some((name) => migration.names.includes(name))) continue
     if (phase === 'moved') {
       if (wanted.length > 0) await requireStillMoved(session, migration)
@@ -138,7 +139,8 @@ async function fill(session: MigrationSession, { input, plan, images, traefik }:
 }
 
 function reportProgress({ waiting, say }: MigrationSession): (count: number) => void {
-  let [bytes, reportedMs] = [0, waiting.now()]
+  let bytes = 0
+  let reportedMs = waiting.now()
   return (count) => {
     bytes += count
     if (waiting.now() - reportedMs < PROGRESS_MS) return
@@ -202,7 +204,8 @@ async function switchOver(
 
 /** The part of the pause in which going back loses nothing. Returns the time of each new node after the last copy. */
 async function startClosed(session: MigrationSession, migration: Migration, copier: Copier, destination: Destination) {
-  const [{ source, target, waiting, say }, { originals, services, data }] = [session, migration]
+  const { source, target, waiting, say } = session
+  const { originals, services, data } = migration
   say('Stop the old tasks')
   await stopOld(source, originals, waiting)
   if (data.length > 0) say('Copy the rest')

@@ -36,7 +36,8 @@ export function planData(planning: Planning, moving: readonly OldService[], node
     data.some(({ target, to }) => target === item.target && to !== item.to)
   const services = planned.map(({ service, spec, uses }): NewService => {
     const holders = [...new Set(uses.map(({ item }) => item.to))]
-    const [isGlobal, tasks] = [Boolean(spec.Mode?.Global), service.tasks.length]
+    const isGlobal = Boolean(spec.Mode?.Global)
+    const tasks = service.tasks.length
     // On each further node, a global service would start with an empty volume, and get its share of the requests.
     const mayStray = isGlobal
       ? planning.destination.nodes.length > holders.length
@@ -126,7 +127,8 @@ function guessTasks({ survey, refuse }: Context, { name, spec }: OldService): re
 /** Returns the volumes without a name that are worth keeping, each as a mount of a named one. */
 function listAnonymous({ measurements, note }: Context, { name, spec, tasks, original }: OldService) {
   const named = mountsOf(spec).flatMap(({ Source, Target }) => (Source ? [Target?.replace(/\/+$/, '')] : []))
-  const [node, container] = [tasks[0]?.node ?? '', tasks[0]?.container]
+  const node = tasks[0]?.node ?? ''
+  const container = tasks[0]?.container
   return (container?.Mounts ?? []).flatMap(({ Type, Name: source = '', Destination: Target, RW }) => {
     if (Type !== 'volume' || named.includes(Target)) return []
     // Compose hands such a volume on to the next container. Swarm gives each task an empty one.
@@ -163,14 +165,13 @@ interface PlannedMount {
 
 function planMount(context: Context, place: TaskMount): PlannedMount {
   const { service, task, slot, mount } = place
-  const [old, node] = [context.survey.nodes.find(({ id }) => id === task.node), context.nodes.get(task.node)]
+  const old = context.survey.nodes.find(({ id }) => id === task.node)
+  const node = context.nodes.get(task.node)
   const { Type, Source: written = '' } = mount
   if (old?.found === undefined || node === undefined || written === '' || (Type !== 'bind' && Type !== 'volume'))
     return { mount }
-  const [source, target] = [
-    place.source ?? expand(written, service, old, task.slot),
-    expand(written, service, node, slot),
-  ]
+  const source = place.source ?? expand(written, service, old, task.slot)
+  const target = expand(written, service, node, slot)
   if (target.includes('{{')) {
     context.refuse(
       `${service.name}: the template in ${written} has another value in the new cluster; write a fixed name`,
@@ -277,7 +278,8 @@ function planFolder(context: Context, volume: DataItem): Use | undefined {
   }
   const measured = measurements?.get(sourceKey({ ...volume, ...paths }))
   const item = { ...volume, ...paths, isFile: measured?.isFile ?? false }
-  const [name, keep] = [describe(context, item), `use what its new node has with --keep ${item.source}`]
+  const name = describe(context, item)
+  const keep = `use what its new node has with --keep ${item.source}`
   if (measured?.onTarget === 'same') {
     note(`${name} is not copied: the new tasks use it where it is`)
     return { item, isCopied: false, needsPin: true }

@@ -98,7 +98,8 @@ function planLabels(
   for (const key of new Set(services.flatMap(({ spec }) => keysOf(spec)))) {
     const [, kind = '', name = ''] = LABEL.exec(key) ?? []
     for (const old of survey.nodes) {
-      const [value, node] = [(kind.toLowerCase() === 'node' ? old.labels : old.engineLabels)[name], nodes.get(old.id)]
+      const value = (kind.toLowerCase() === 'node' ? old.labels : old.engineLabels)[name]
+      const node = nodes.get(old.id)
       if (value === undefined || node === undefined) continue
       const present = added.get(node.id)?.[name] ?? node.labels[name]
       if (present === undefined) added.set(node.id, { ...added.get(node.id), [name]: value })
@@ -131,7 +132,8 @@ const FIELDS: Readonly<Record<string, 'id' | 'hostname' | 'address' | 'role' | '
 /** A constraint that only the scheduler can judge, such as a subnet, counts as met. */
 function meets(node: NamedMachine, constraint: string): boolean {
   const [, key = '', operator, value = ''] = CONSTRAINT.exec(constraint) ?? []
-  const [label, field] = [LABEL.exec(key)?.[2], FIELDS[key.toLowerCase()]]
+  const label = LABEL.exec(key)?.[2]
+  const field = FIELDS[key.toLowerCase()]
   const actual = label === undefined ? field && node[field] : (node.labels[label] ?? '')
   if (actual === undefined || (field === 'address' && value.includes('/'))) return true
   return (actual.toLowerCase() === value.toLowerCase()) === (operator === '==')

@@ -15,7 +15,8 @@ import { describeUnreachable } from './source.ts'
 export function planMigration(input: MigrationInput): MigrationPlan {
   const names = chooseNames(input)
   const leaving = input.survey.services.filter(({ stack }) => names.includes(stack))
-  const [notes, problems] = [new Set<string>(), new Set<string>()]
+  const notes = new Set<string>()
+  const problems = new Set<string>()
   const planning: Planning = {
     ...input,
     leaving,
@@ -29,7 +30,8 @@ export function planMigration(input: MigrationInput): MigrationPlan {
   const { data, services } = planData(planning, moving, nodes)
   const placed = planPlacement(planning, services, nodes)
   const specs = moving.map(({ spec }) => spec)
-  const [networks, files] = [planNetworks(planning, specs), planFiles(planning, specs, names)]
+  const networks = planNetworks(planning, specs)
+  const files = planFiles(planning, specs, names)
   return { names, leaving, ...placed, networks, files, data, nodes, notes: [...notes], problems: [...problems] }
 }
 

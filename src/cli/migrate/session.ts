@@ -35,7 +35,8 @@ export async function withSession(
   options: MigrateOptions,
   work: (session: MigrationSession) => Promise<number>,
 ): Promise<number> {
-  const [source, { endpoint }] = [new DockerSource(options.from), cli.client()]
+  const source = new DockerSource(options.from)
+  const { endpoint } = cli.client()
   const target = endpoint.kind === 'ssh' ? source.reuseLogins(endpoint) : cli.client()
   const remind = (obstacle: string): void => void cli.stderr.write(toLines([`  waiting: ${obstacle}`]))
   const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now(), remind }

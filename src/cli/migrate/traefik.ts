@@ -36,7 +36,8 @@ export async function readTraefik(
     String(await run({ client: source.engine(node), id: container.Id }, ['sh', '-ec', script, 'sh', ...args], waiting))
   const read = async (path: string): Promise<Values> => readTraefikText(path, await sh('cat -- "$1"', path))
   const { Entrypoint, Cmd, Env } = container.Config
-  const [image, labels] = [containerOf(spec).Image ?? '', { ...container.Config.Labels, ...spec.Labels }]
+  const image = containerOf(spec).Image ?? ''
+  const labels = { ...container.Config.Labels, ...spec.Labels }
   const ofCommand = readTraefikService({
     image,
     command: [...(Entrypoint ?? []), ...(Cmd ?? [])],
@@ -53,7 +54,8 @@ export async function readTraefik(
     file === ''
       ? ofCommand
       : { ...readTraefikService({ image, command: [], environment: {}, labels }), ...(await read(file)) }
-  const [folder, single] = [fixed['providers.file.directory'], fixed['providers.file.filename']]
+  const folder = fixed['providers.file.directory']
+  const single = fixed['providers.file.filename']
   const found = folder
     ? (await sh('find -L "$1" -type f', folder)).split('\n').filter((each) => /\.(toml|ya?ml)$/.test(each))
     : listed(single).map(String)
@@ -62,7 +64,8 @@ export async function readTraefik(
   const certificates = await readCertificates(parts, (path) => sh('[ ! -e "$1" ] || cat -- "$1"', path))
   const entries = parts.flatMap(Object.entries<string>).filter(([key]) => !CERTIFICATE_FILE.test(key))
   const setting = (key: string): string | undefined => entries.find(([each]) => each.endsWith(`.acme.${key}`))?.[1]
-  const [Email, AcmeDirectory] = [setting('email'), setting('caserver')]
+  const Email = setting('email')
+  const AcmeDirectory = setting('caserver')
   // The import would warn about these, although they are taken care of.
   const isOrdered = Email !== undefined && !entries.some(([key]) => key.includes('.acme.dnschallenge'))
   const rest = entries.filter(

@@ -47,7 +47,8 @@ export async function printSearch(
     tail: options['tail'] === 'all' ? undefined : String(options['tail']),
     follow: options['follow'] === true,
   }
-  let [status, isComplete] = [0, false]
+  let status = 0
+  let isComplete = false
   const messages = cli
     .client()
     .messages<LogSearchMessage & { error?: string }>('GET', '/logs', { query, signal: cli.signal })

@@ -45,11 +45,9 @@ interface Target {
 
 async function printLogs(cli: Cli, target: Target, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
-  const [raw, timestamps, details] = [
-    options['raw'] === true,
-    options['timestamps'] === true,
-    options['details'] === true,
-  ]
+  const raw = options['raw'] === true
+  const timestamps = options['timestamps'] === true
+  const details = options['details'] === true
   const response = await client.raw('GET', `${target.path}/logs`, {
     query: {
       stdout: true,
@@ -158,7 +156,9 @@ function createNames(client: EngineClient, options: NameOptions): Names {
   }
   return {
     of: (details) => {
-      const [node = '', service = '', task = ''] = [details.get(NODE), details.get(SERVICE), details.get(TASK)]
+      const node = details.get(NODE) ?? ''
+      const service = details.get(SERVICE) ?? ''
+      const task = details.get(TASK) ?? ''
       return once(`${node}/${task}`, () => name(node, service, task))
     },
   }

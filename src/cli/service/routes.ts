@@ -15,7 +15,8 @@ export const ROUTES: OptionRow = {
   ],
   value({ command, flags }, before) {
     const flag = command === 'create' ? 'route' : 'route-add'
-    const [added = [], removed = []] = [flags.list(flag), flags.list('route-rm')]
+    const added = flags.list(flag) ?? []
+    const removed = flags.list('route-rm') ?? []
     if (added.length + removed.length === 0) return undefined
     const labels = new Map(Object.entries((before ?? {}) as Record<string, string>))
     for (const text of removed) {

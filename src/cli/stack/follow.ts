@@ -28,7 +28,8 @@ export const releasePath = ({ Stack, Number }: Pick<Release, 'Stack' | 'Number'>
  */
 export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet: boolean }): Promise<Release> {
   const progress = quiet ? undefined : new Progress(cli)
-  let [release, answeredMs] = [first, cli.now()]
+  let release = first
+  let answeredMs = cli.now()
   for (;;) {
     try {
       await progress?.show(release)

@@ -57,7 +57,8 @@ export async function readProject(
     (options['confirm'] as string[] | undefined) ?? [],
     asks,
   )
-  const [files, digests] = [new ProjectFiles(), new Map<string, string>()]
+  const files = new ProjectFiles()
+  const digests = new Map<string, string>()
   for (const each of uploads) digests.set(each.id, await files.add(each))
   const filled = withContexts(request, (id) => digests.get(id) ?? '')
   return {

@@ -59,7 +59,8 @@ export async function updateGrants(
 ): Promise<UserJson> {
   const { Spec, Version } = await cli.client().json<UserJson>('GET', userPath(name))
   const changed = GRANT_NAMES.map((grant) => {
-    const [{ flag }, old = []] = [GRANTS[grant], Spec.Grants[grant]]
+    const { flag } = GRANTS[grant]
+    const old = Spec.Grants[grant] ?? []
     const [added = [], removed = []] = [suffixes.add, suffixes.remove].map((suffix) =>
       suffix === undefined ? [] : listOf(options, flag + suffix),
     )

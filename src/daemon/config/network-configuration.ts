@@ -42,7 +42,8 @@ function addressing(settings: Settings, family: Family): BridgeAddressing {
 /** Parses `base=CIDR,size=n`. A subnet needs at least four addresses. */
 export function parseAddressPool(entry: string): LocalPool {
   const field = (name: string): string => new RegExp(`(?:^|,)${name}=([^,]*)`, 'i').exec(entry)?.[1] ?? ''
-  const [base, size] = [Prefix.parse(field('base')), Number(field('size'))]
+  const base = Prefix.parse(field('base'))
+  const size = Number(field('size'))
   if (base !== undefined && Number.isInteger(size) && size >= base.length && size <= (base.family === 4 ? 30 : 126))
     return { base: base.text, size }
   throw invalidArgument(

@@ -92,7 +92,8 @@ export class DiskCollection {
   async #collect(toPercent: number, minAgeMs: number): Promise<number> {
     const { clock, logger, engine, images, usage } = this.#parts
     const enough = async (): Promise<boolean> => (await usage()) < toPercent
-    let [containers, removedImages] = [0, 0]
+    let containers = 0
+    let removedImages = 0
     for (const { id, finishedMs } of engine.endedTaskContainers()) {
       if (finishedMs > clock.wallMs() - minAgeMs || (await enough())) break
       if (await this.#removed(engine.remove(id, { force: false, volumes: true }))) containers += 1

@@ -117,7 +117,8 @@ function changesOf(before: Target | undefined, after: Target): Attributes | unde
 }
 
 function nodeChanges(before: Node, after: Node): Attributes | undefined {
-  const [left, right] = [apiNode(before), apiNode(after)]
+  const left = apiNode(before)
+  const right = apiNode(after)
   const changes = {
     ...change('availability', left.Spec.Availability, right.Spec.Availability),
     ...change('role', left.Spec.Role, right.Spec.Role),
@@ -134,7 +135,8 @@ function nodeChanges(before: Node, after: Node): Attributes | undefined {
 }
 
 function serviceChanges(before: Service, after: Service): Attributes | undefined {
-  const [left, right] = [serviceToJson(before), serviceToJson(after)]
+  const left = serviceToJson(before)
+  const right = serviceToJson(after)
   const changes = {
     ...change('image', left.Spec.TaskTemplate?.ContainerSpec?.Image, right.Spec.TaskTemplate?.ContainerSpec?.Image),
     ...change('replicas', replicas(left), replicas(right)),

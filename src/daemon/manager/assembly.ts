@@ -51,7 +51,8 @@ export function assemble(
   const { credentials, identity } = parts.secrets
   if (!credentials || !identity)
     throw dataLoss('certificate-missing', 'this manager has no certificate: leave the swarm and join again')
-  const [{ nodeId, clusterId }, { recoveredAtMs }] = [identity, entry]
+  const { nodeId, clusterId } = identity
+  const { recoveredAtMs } = entry
   const callers = new ChannelManagerCaller({ credentials }, { clusterId })
   const relay = grpcRelay({ credentials, logger }, { clusterId })
   const createRaft = (machine: StateMachine, raftEvents: RaftEvents): RaftNode => {

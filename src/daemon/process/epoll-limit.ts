@@ -19,7 +19,8 @@ const WATCH_BYTES = 128
  */
 export function raiseEpollLimit(logger: Logger, settings = '/proc/sys'): void {
   if (!existsSync(`${settings}/${FIRST_NAMESPACE}`)) return
-  const [path, wanted] = [`${settings}/${LIMIT}`, Math.ceil(totalmem() / WATCH_BYTES)]
+  const path = `${settings}/${LIMIT}`
+  const wanted = Math.ceil(totalmem() / WATCH_BYTES)
   try {
     if (Number(readFileSync(path, 'utf8')) < wanted) writeFileSync(path, String(wanted))
   } catch (error) {

@@ -65,7 +65,8 @@ export class TeamDashboard implements DashboardBackend {
 
   async logIn(login: LoginRequest, request: IncomingMessage): Promise<string> {
     const { control, directory } = this.#needs
-    const [token, address] = [createToken(), readAddress(request)]
+    const token = createToken()
+    const address = readAddress(request)
     const browser = formatBrowser(request.headers['user-agent'] ?? '')
     const codeHash = 'Code' in login ? hashSecret(login.Code) : ''
     const link = directory.find({ kind: 'link', id: codeHash })
@@ -116,7 +117,8 @@ export class TeamDashboard implements DashboardBackend {
     login: Login | undefined,
     facts: Pick<AuditEntry, 'Action' | 'Result' | 'Detail'>,
   ): void {
-    const [user, Credential = ''] = [login && nameOf(login.user), login?.name]
+    const user = login && nameOf(login.user)
+    const Credential = login?.name ?? ''
     this.#needs.audit.noteSession({ ...facts, user, Credential, Address: readAddress(request) })
   }
 

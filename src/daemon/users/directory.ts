@@ -117,7 +117,8 @@ export class UserDirectory {
 
   async #fetch(): Promise<void> {
     const { clock, logger, control } = this.#needs
-    const [startedMs, knownRevision] = [clock.monotonicMs(), this.settings?.revision ?? 0]
+    const startedMs = clock.monotonicMs()
+    const knownRevision = this.settings?.revision ?? 0
     try {
       const signal = AbortSignal.timeout(CONFIRM_TIMEOUT_MS)
       const { settings, users, challengeKey = this.challengeKey } = await control.getAccess({ knownRevision }, signal)
@@ -167,7 +168,8 @@ function listLogins(user: StoredUser, hasApi: boolean): readonly (readonly [stri
   const keys = (hasApi ? user.certificates : []).flatMap((key) => [key, ...(key.next ? [key.next] : [])])
   return [
     ...keys.map((key): readonly [string, Login] => {
-      const [{ fingerprint, notAfterMs }, isNew] = [key, !user.certificates.includes(key)]
+      const { fingerprint, notAfterMs } = key
+      const isNew = !user.certificates.includes(key)
       return [`certificate ${fingerprint}`, { user, name: `key ${fingerprint.slice(0, 11)}`, notAfterMs, isNew }]
     }),
     ...listCredentials(user)

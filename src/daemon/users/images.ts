@@ -69,7 +69,8 @@ export class UserImages {
     if (spec.task?.runtime?.$case !== 'container') return { spec, warnings: [] }
     // Scaling must not replace the tasks of a service whose image has no digest.
     if (isScaling(current, spec) && !isDeepStrictEqual(current?.mode, spec.mode)) return { spec, warnings: [] }
-    const [container, running] = [spec.task.runtime.value, imagesIn(current?.task)]
+    const container = spec.task.runtime.value
+    const running = imagesIn(current?.task)
     const warnings: string[] = []
     const pin = async (image: string, registryAuth: string): Promise<PinnedImage> => {
       // The leader accepts a placeholder only if the release builds it.
@@ -137,7 +138,8 @@ export class UserImages {
     const repository = familiarName(reference)
     const fits = (found: DistributionInspect | undefined): found is DistributionInspect =>
       found !== undefined && [undefined, found.Descriptor.digest].includes(digest)
-    const [loaded, name] = [`${loadedName(user, repository)}:${tag ?? 'latest'}`, repository + (tag ? `:${tag}` : '')]
+    const loaded = `${loadedName(user, repository)}:${tag ?? 'latest'}`
+    const name = repository + (tag ? `:${tag}` : '')
     const own = await this.#resolver.onManagers(loaded, signal)
     if (fits(own)) return { name: loaded, found: own }
     const options = { auth: parseRegistryAuth(login), signal }

@@ -129,7 +129,8 @@ export class Passkeys {
   /** Returns when the challenge was made, or 0 if it is not a recent one of this cluster. */
   #readChallenge(text: string, purpose: string): number {
     const bytes = Buffer.from(text, 'base64url')
-    const [signature, body] = [bytes.subarray(0, SIGNATURE_BYTES), bytes.subarray(SIGNATURE_BYTES)]
+    const signature = bytes.subarray(0, SIGNATURE_BYTES)
+    const body = bytes.subarray(SIGNATURE_BYTES)
     if (body.length !== 24 || !timingSafeEqual(signature, this.#sign(body, purpose))) return 0
     const madeMs = body.readDoubleBE()
     return Math.abs(this.#needs.clock.wallMs() - madeMs) <= CHALLENGE_MS ? madeMs : 0

@@ -233,7 +233,8 @@ const ofNode = (spec: unknown): readonly string[] => [
 
 /** Returns `+new -old`, or ''. */
 export function formatChanges(before: readonly string[], after: readonly string[]): string {
-  const [old, now] = [new Set(before), new Set(after)]
+  const old = new Set(before)
+  const now = new Set(after)
   const signed = (sign: string, rights: Set<string>): string[] => [...rights].map((right) => sign + right)
   return [...signed('+', now.difference(old)), ...signed('-', old.difference(now))].join(', ')
 }

@@ -141,7 +141,8 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
   for (const [index, part] of parts.entries()) {
-    const [sizeBytes = 0, holeBytes = 0] = [sizes[index], holes[index]]
+    const sizeBytes = sizes[index] ?? 0
+    const holeBytes = holes[index] ?? 0
     const fields = {
       timeMs,
       sizeBytes,
@@ -160,7 +161,8 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
  */
 export async function testGroup(job: BackupJob, items: readonly BackupItem[]): Promise<JobErrors> {
   const tested = items.flatMap(({ repository, source }) => {
-    const [volume, backup] = [source?.volume, repository?.backups.at(-1)]
+    const volume = source?.volume
+    const backup = repository?.backups.at(-1)
     return repository && volume && backup ? { repository, volume, backup } : []
   })
   const nodeId = tested[0]?.volume.nodeId ?? ''

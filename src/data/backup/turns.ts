@@ -74,7 +74,8 @@ export class Turns {
 
 /** Waits for a place in a queue, and keeps it until the result is disposed. */
 async function hold(enqueue: (task: () => Promise<void>) => Promise<void>, signal: AbortSignal): Promise<Disposable> {
-  const [reached, released] = [Promise.withResolvers<undefined>(), Promise.withResolvers<undefined>()]
+  const reached = Promise.withResolvers<undefined>()
+  const released = Promise.withResolvers<undefined>()
   const release = (): void => released.resolve(undefined)
   void enqueue(() => {
     reached.resolve(undefined)

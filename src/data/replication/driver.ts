@@ -35,7 +35,8 @@ export function createDriver(components: { pool: Pool; clock: Clock; isInCluster
       return record
     },
     async mount(volume) {
-      const [source, target] = [dataPath(volume), mountPointOf(volume)]
+      const source = dataPath(volume)
+      const target = mountPointOf(volume)
       if (isInMountTable(target)) return
       await pool.open()
       if (!existsSync(source)) throw dataLoss('volume-missing', `the data of volume ${volume.name} is not in ${source}`)

@@ -210,7 +210,8 @@ export class Leases {
     const given = await peers.call(nodeId, 'replication.promise', asked, limits)
     let mustRepeat = false
     for (const [index, request] of asked.entries()) {
-      const [member, reply] = [volumes[index]?.member, given[index]]
+      const member = volumes[index]?.member
+      const reply = given[index]
       if (member?.snapshotOn(nodeId) === request.snapshot && reply?.snapshots.includes(request.snapshot) !== true)
         member.markLost(nodeId)
       if (reply && member?.promised(nodeId, request, reply, askedAtMs, clock.monotonicMs()) === true) mustRepeat = true

@@ -168,7 +168,8 @@ function covers(exception: string, host: string): boolean {
   const [name = '', length] = exception.split('/')
   if (length === undefined) return name === '*' || `.${host}`.endsWith(`.${name.replace(/^\*?\./, '')}`)
   if (isIP(name) === 0 || isIP(name) !== isIP(host)) return false
-  const [subnet, family] = [new BlockList(), isIP(name) === 6 ? 'ipv6' : 'ipv4'] as const
+  const subnet = new BlockList()
+  const family = isIP(name) === 6 ? 'ipv6' : 'ipv4'
   subnet.addSubnet(name, Number(length), family)
   return subnet.check(host, family)
 }

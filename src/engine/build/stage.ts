@@ -106,7 +106,8 @@ export class StageRun {
 
   /** Returns the function that expands the words of one instruction. */
   #expander(): (word: string) => string {
-    const [lookup, work] = [this.#lookup, instructionAllowance()]
+    const lookup = this.#lookup
+    const work = instructionAllowance()
     return (word) => expandWord(word, this.#context.escape, lookup, work)
   }
 

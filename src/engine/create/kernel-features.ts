@@ -19,7 +19,8 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
   const status = readFileSync('/proc/self/status', 'utf8')
   const capabilities = capabilitiesOfMask(/CapBnd:\s*([0-9a-f]+)/.exec(status)?.[1] ?? '0')
   const resources = capabilities.includes('CAP_SYS_RESOURCE')
-  const [processorSet, memoryNodes] = [readList(cgroups, 'cpus'), readList(cgroups, 'mems')]
+  const processorSet = readList(cgroups, 'cpus')
+  const memoryNodes = readList(cgroups, 'mems')
   return {
     cgroups: cgroups.features(),
     capabilities,

@@ -218,7 +218,8 @@ async function hostSource(
   const { kind, part } = await context.findHostSource(source, mount)
   if (kind === 'missing') {
     if (requiresSource(container.facts.hostConfig, mount)) throw missingSource(source)
-    const [owner, options] = [remapping?.owner({ uid: 0, gid: 0 }), { mayHang: mayHang(source), clock }]
+    const owner = remapping?.owner({ uid: 0, gid: 0 })
+    const options = { mayHang: mayHang(source), clock }
     await (part
       ? runFileJob('makePart', { ...part, owner }, options)
       : runFileJob('makeFolder', { path: source, owner }, options))

@@ -227,10 +227,8 @@ export class ExecTable {
       add: container.facts.hostConfig.CapAdd ?? [],
       drop: container.facts.hostConfig.CapDrop ?? [],
     }
-    const [height, width] = [
-      options.height ?? request.ConsoleSize?.[0] ?? 0,
-      options.width ?? request.ConsoleSize?.[1] ?? 0,
-    ]
+    const height = options.height ?? request.ConsoleSize?.[0] ?? 0
+    const width = options.width ?? request.ConsoleSize?.[1] ?? 0
     return {
       terminal: tty,
       ...(tty && height > 0 && width > 0 ? { consoleSize: { height, width } } : {}),

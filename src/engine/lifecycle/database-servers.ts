@@ -67,7 +67,8 @@ export async function findSuspect(
 
 function toCommand(images: ImageService, { facts: { config, imageId } }: Container): ContainerCommand {
   const image = findImageConfig(images, imageId)
-  const [entrypoint, args] = [config.Entrypoint ?? [], config.Cmd ?? []]
+  const entrypoint = config.Entrypoint ?? []
+  const args = config.Cmd ?? []
   const command = entrypoint.join() === (image.Entrypoint ?? []).join() ? [] : entrypoint
   return {
     image: config.Image,

@@ -97,7 +97,8 @@ export class ContainerLauncher {
       runtime.create(this.#createRequest(container, bundle, spec)),
     )
     this.#oomScores.settle(container)
-    const [identity, monitor] = [identify(pid), identify(monitorPid)]
+    const identity = identify(pid)
+    const monitor = identify(monitorPid)
     if (container.hub.wanted) container.hub.connect(bundle)
     if (identity) progress.process = identity
     if (monitor) progress.monitor = monitor

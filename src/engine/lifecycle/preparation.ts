@@ -112,10 +112,8 @@ function findRunning(context: EngineContext, reference: string, namespace: strin
  * files, as in Docker. They are not copied, because the other container may change them.
  */
 function shareHostFiles(context: EngineContext, container: Container, other: Container): void {
-  const [from, to] = [
-    hostFilePaths(context.records.folder(other.id)),
-    hostFilePaths(context.records.folder(container.id)),
-  ]
+  const from = hostFilePaths(context.records.folder(other.id))
+  const to = hostFilePaths(context.records.folder(container.id))
   // A container that version 0.1.0 started has them in its bundle, on another file system.
   const before = hostFilePaths(bundleFolder(context, other.id))
   for (const key of ['hosts', 'hostname', 'resolvConf'] as const) {

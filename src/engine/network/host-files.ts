@@ -70,7 +70,8 @@ export function updateHostFiles(context: EngineContext, container: Container, be
   const after = context.options.plane.sandbox(container.id)
   if (before === undefined || after === undefined) return
   const paths = hostFilePaths(context.records.folder(container.id))
-  const [old, fresh] = [ownLines(container, before), ownLines(container, after)]
+  const old = ownLines(container, before)
+  const fresh = ownLines(container, after)
   editHostFile(context, paths.hosts, (text) => {
     const kept = readLines(text).filter((line) => fresh.includes(line) || !old.includes(line))
     return formatText([...kept, ...fresh.filter((line) => !kept.includes(line))])
@@ -133,7 +134,8 @@ function linkLines({ options }: EngineContext, owner: Container, { target, alias
 /** Converts `name:address` or `name=address`. `host-gateway` means the host's addresses on the default bridge. */
 function extraLines({ options }: EngineContext, entry: string): readonly string[] {
   const cut = entry.search(/[:=]/)
-  const [name, address] = [entry.slice(0, cut), entry.slice(cut + 1).replace(/^\[(.*)\]$/, '$1')]
+  const name = entry.slice(0, cut)
+  const address = entry.slice(cut + 1).replace(/^\[(.*)\]$/, '$1')
   if (address !== 'host-gateway') return [`${address}\t${name}`]
   const gateways =
     options.hostGateways ?? options.plane.network('bridge')?.subnets.flatMap(({ gateway }) => gateway ?? [])

@@ -48,7 +48,8 @@ export function checkHostAddresses(bindings: readonly HostPortBinding[]): void {
 function hostPorts(text: string): { readonly hostPort: number; readonly hostPortEnd?: number } {
   if (text === '') return { hostPort: 0 }
   const match = /^(\d+)(?:-(\d+))?$/.exec(text)
-  const [start, end] = [Number(match?.[1]), Number(match?.[2] ?? match?.[1])]
+  const start = Number(match?.[1])
+  const end = Number(match?.[2] ?? match?.[1])
   if (!match || end > 65535 || start > end) throw invalidArgument('bad-port', `invalid port specification: "${text}"`)
   return { hostPort: start, ...(end > start ? { hostPortEnd: end } : {}) }
 }

@@ -24,7 +24,8 @@ export async function readTaskCounters(context: EngineContext): Promise<Readonly
 }
 
 export async function readStats(context: EngineContext, container: Container): Promise<ContainerStats> {
-  const [{ id }, name] = [container, `/${container.facts.name}`]
+  const { id } = container
+  const name = `/${container.facts.name}`
   if (!container.running) return idleSample(id, name)
   const subject = { id, name, pid: networkPidOf(container) }
   return sample(context.cgroups, cgroupOf(context, container), subject, formatTimestampNs(nowNs(context)))

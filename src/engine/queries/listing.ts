@@ -107,7 +107,8 @@ function pruneTest(context: EngineContext, filters: Filters): (container: Contai
   for (const key of filters.keys())
     if (!['label', 'label!', 'until'].includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
   const limitMs = untilMs(filters, context.options.clock.wallMs()) ?? Number.POSITIVE_INFINITY
-  const [labels, notLabels] = [filters.get('label') ?? [], filters.get('label!') ?? []]
+  const labels = filters.get('label') ?? []
+  const notLabels = filters.get('label!') ?? []
   return ({ facts }) =>
     Number(facts.createdNs) / 1e6 < limitMs &&
     labels.every((label) => matchesLabel(facts.config.Labels, label)) &&

@@ -78,7 +78,8 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
   const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
   const choose = ({ route, profile }: WantedRoute): string | undefined => {
-    const [before, conditions] = [earlier.get(route.id), conditionsKey(route)]
+    const before = earlier.get(route.id)
+    const conditions = conditionsKey(route)
     if (before?.profile.key === profile.key && conditionsKey(before.route) === conditions) {
       earlier.delete(route.id)
       return before.backend

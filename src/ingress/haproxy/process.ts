@@ -95,7 +95,8 @@ export class HaproxyProcess {
       const replies = await this.#api.askAll(group.map(({ text }) => text))
       const failed = group.findIndex(({ success = /^$/ }, at) => !success.test(replies[at] ?? ''))
       if (failed < 0) continue
-      const [text = '', reply = ''] = [group[failed]?.text, replies[failed]]
+      const text = group[failed]?.text ?? ''
+      const reply = replies[failed] ?? ''
       this.disconnect()
       // Show only the command's first line, because the following lines may contain a private key.
       throw internalError('proxy-command', `HAProxy refuses "${text.replace(/\n.*/s, '')}": ${reply}`)
@@ -148,7 +149,8 @@ export class HaproxyProcess {
     const before = this.#counted
     this.#counted = new Map()
     const atTasks = rows.map((row) => {
-      const [id, total] = [`${row('pxname')}/${row('svname')}`, Number(row('stot'))]
+      const id = `${row('pxname')}/${row('svname')}`
+      const total = Number(row('stot'))
       this.#counted.set(id, total)
       const earlier = uncounted.has(row('pxname')) ? total : (before.get(id) ?? 0)
       // A server that was deleted and added again counts from 0.

@@ -62,7 +62,8 @@ export function judgeFirewall(ruleset: string, legacy: string): Judgement {
       ? [...tables, 'the legacy iptables filter table']
       : tables
   }
-  const [forward, input] = [droppersAt('forward'), droppersAt('input')]
+  const forward = droppersAt('forward')
+  const input = droppersAt('input')
   const isBypassed = bypassesUfw(ruleset, legacy)
   if (forward.length + input.length === 0 && !isBypassed)
     return fit('allows packets between nodes and forwarded packets')

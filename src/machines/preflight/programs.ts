@@ -20,7 +20,8 @@ const RUNTIME: Check = {
   name: 'crun or runc',
   purpose: 'running containers',
   async run(machine) {
-    const [crun, runc] = [await machine.ask('crun', '--version'), await machine.ask('runc', '--version')]
+    const crun = await machine.ask('crun', '--version')
+    const runc = await machine.ask('runc', '--version')
     if (crun !== undefined) return fit(crun)
     return runc === undefined
       ? unfit('not found', 'apt-get install crun')

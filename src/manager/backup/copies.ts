@@ -139,7 +139,8 @@ export function startCopies(
       .filter(({ source }) => group.includes(source))
       .map((plan) => {
         const { name, secretHash, generation, nodeId, hostname, namedFor } = plan.source
-        const [id, node] = [newId(), view.get('node', nodeId) as Node]
+        const id = newId()
+        const node = view.get('node', nodeId) as Node
         // `missing` keeps the node from creating it empty.
         const created = { ...newVolume({ id, ...plan }, node), claims: plan.claims, missing: true }
         view.create('volume', withOwner(view, { ...created, hostname, namedFor }, nameOfNode(node)))

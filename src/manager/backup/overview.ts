@@ -89,7 +89,8 @@ export function storedRepository(view: ReadView, id: string): BackupRepository {
 }
 
 export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
-  const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
+  const settings = settingsOf(view)
+  const readOnly = isReadOnly(view)
   const isActive = settings.enabled && !readOnly
   const isTesting = isActive && !settings.testsOff && (view.cluster()?.featureLevel ?? 0) >= RESTORE_TESTS_LEVEL
   const facts: Facts = { view, settings, isActive, isTesting, times: parseSchedule(settings.schedule), nowMs }
@@ -113,7 +114,8 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
 }
 
 export function toBackupFacts(view: ReadView, items: readonly BackupItem[]): BackupFacts {
-  const [settings, readOnly] = [settingsOf(view), isReadOnly(view)]
+  const settings = settingsOf(view)
+  const readOnly = isReadOnly(view)
   const services = [...view.list('service')]
   const uncovered =
     settings.enabled && !readOnly ? services.flatMap((service) => findUncovered(view, service) ?? []) : []

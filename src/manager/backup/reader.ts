@@ -12,7 +12,8 @@ export function toReader(
   ids: Pick<Task, 'id' | 'nodeId'>,
 ): DumpReader {
   const { secrets = [], configs = [] } = containerOf(service.spec) ?? {}
-  const [spec, serviceAnnotations] = [service.spec?.task, service.spec?.annotations]
+  const spec = service.spec?.task
+  const serviceAnnotations = service.spec?.annotations
   return {
     task: { ...Task.create(), ...ids, spec, serviceAnnotations, serviceId: service.id, slot: slots[0] ?? 0 },
     secrets: secrets.flatMap(({ objectId }) => view.get('secret', objectId) ?? []),

@@ -49,7 +49,8 @@ export function dashboardHandlers(parts: ControlParts) {
         requireEntrance(view, key !== undefined)
         requireCaller(view, request)
         const nowMs = systemClock.wallMs()
-        const [user, caller] = [findUser(view, reference), findCaller(view, request.caller, nowMs)]
+        const user = findUser(view, reference)
+        const caller = findCaller(view, request.caller, nowMs)
         const credential = { ...inherit(caller, user.id, nowMs), id, ...chooseTerms(user, caller, key, nowMs) }
         const link = UserSession.create({ id, secretHash: codeHash, credential, makesKey: key && true })
         return putSession(view, user, link, nowMs)

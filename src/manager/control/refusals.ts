@@ -33,7 +33,8 @@ export function requireFreeName(
   const { name = '', labels } = wanted ?? {}
   const [holder] = view.byName(kind, name)
   if (holder === undefined) return
-  const [owner, stack] = [ownerOf(holder.spec?.annotations?.labels), ownerOf(labels)]
+  const owner = ownerOf(holder.spec?.annotations?.labels)
+  const stack = ownerOf(labels)
   if (owner === '' || stack === '' || owner === stack) throw nameTaken(kind, message)
   const hint = `it belongs to the stack ${owner}; choose another name, or run "essaim ${kind} rm ${name}"`
   throw alreadyExists(`${kind}-exists`, message, { hint })

@@ -218,7 +218,8 @@ function acceptSpec(view: ReadView, spec: ValidSpec, serviceId: string): Service
 
 /** Validates the labels that the cluster acts on. Returns warnings. */
 function checkLabels(view: WriteView, service: Service): readonly string[] {
-  const [{ spec }, cluster] = [service, view.cluster()]
+  const { spec } = service
+  const cluster = view.cluster()
   checkVolumeLabels(service)
   if (spec === undefined) return []
   const ofVolumes = [

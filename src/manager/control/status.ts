@@ -118,7 +118,8 @@ function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarg
 function collectFacts(view: ReadView, components: StatusComponents, request: ProblemsRequest): StatusFacts {
   const { store, clock, raft, listGitFacts } = components
   const { members, leader, raftId } = raft.status()
-  const [nowMs, dateMs] = [store.clock.wallMs(), clock.wallMs()]
+  const nowMs = store.clock.wallMs()
+  const dateMs = clock.wallMs()
   // A follower knows only its own connections. It needs none to other followers while it has a leader.
   const isFollowing = leader !== undefined && leader.raftId !== raftId
   const hasIngress = view.cluster()?.http?.enabled === true

@@ -46,7 +46,8 @@ export function userHandlers(parts: ControlParts) {
     async putUser({ reference, version, spec }: PutUserRequest): Promise<StoredUser> {
       validateUserSpec(spec)
       if (isStackAccount({ spec })) return grantToStack(parts, { reference, version, spec })
-      const [name, id] = [nameOf({ spec }), newClusterObjectId(random)]
+      const name = nameOf({ spec })
+      const id = newClusterObjectId(random)
       await store.update((view) => {
         changeSettings(view)
         if (reference === '') {

@@ -74,7 +74,8 @@ function apply(
   const known = new Set([...Object.keys(values), ...changedByDeployers])
   const missing = remove.find((name) => !known.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
-  const [removed, changed] = [new Set(remove), new Set([...Object.keys(set), ...remove])]
+  const removed = new Set(remove)
+  const changed = new Set([...Object.keys(set), ...remove])
   return {
     ...current,
     values: { ...Object.fromEntries(Object.entries(values).filter(([name]) => !removed.has(name))), ...set },

@@ -15,14 +15,16 @@ const MAX_CHANGES = 30
 const MAX_TEXT_LENGTH = 120
 
 export function listChanges(before: ServiceSpec, after: ServiceSpec): readonly FieldChange[] {
-  const [old, now] = [toFields(before), toFields(after)]
+  const old = toFields(before)
+  const now = toFields(after)
   const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
     (field) => old.get(field) !== now.get(field) && !DERIVED_FIELD.test(field),
   )
   // The image comes first, because it is what most readers look for.
   changed.sort((a, b) => Number(b === 'Image') - Number(a === 'Image'))
   return changed.slice(0, MAX_CHANGES).map((field) => {
-    const [Old, New] = [old.get(field), now.get(field)]
+    const Old = old.get(field)
+    const New = now.get(field)
     const values = { ...(Old !== undefined && { Old: shorten(Old) }), ...(New !== undefined && { New: shorten(New) }) }
     return {
       Field: shorten(field),

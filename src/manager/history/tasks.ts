@@ -58,7 +58,8 @@ function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {
   const node = earlier && earlier.nodeId !== task.nodeId ? view.get('node', earlier.nodeId) : undefined
   const isDown = node?.status?.state === NodeState.DOWN
   if (node === undefined || (!isDown && node.spec?.availability !== NodeAvailability.DRAIN)) return undefined
-  const [from, to] = [findHostname(view, node.id), findHostname(view, task.nodeId)]
+  const from = findHostname(view, node.id)
+  const to = findHostname(view, task.nodeId)
   const reason = `${from} was ${isDown ? 'down' : 'drained'}`
   const Text = `A task of ${serviceName(task)} moved from ${from} to ${to}, because ${reason}`
   return { Kind: 'move', Level: 'info', Text, Node: from }

@@ -241,7 +241,8 @@ function countBytes(reply: LogsReply): number {
 function listServiceIds(view: ReadView, { serviceIds, selector }: LogsRequest): readonly string[] {
   if (selector === undefined) return serviceIds
   const selected = [...view.list('service')].filter(({ spec }) => {
-    const [name, stack] = [spec?.annotations?.name, ownerOf(spec?.annotations?.labels)]
+    const name = spec?.annotations?.name
+    const stack = ownerOf(spec?.annotations?.labels)
     return selector.patterns.some((pattern) => (pattern.name ?? name) === name && (pattern.stack ?? stack) === stack)
   })
   return [...new Set([...serviceIds, ...selected.map(({ id }) => id)])]

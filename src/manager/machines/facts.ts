@@ -62,7 +62,8 @@ function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readon
 
 function listFaults(view: ReadView, { nodeId, proxyProblem }: MachineReport): ReadonlyMap<string, string> {
   const node = view.get('node', nodeId)
-  const [hostname, networkProblems] = [node ? hostnameOf(node) : '', node?.description?.networkProblems ?? []]
+  const hostname = node ? hostnameOf(node) : ''
+  const networkProblems = node?.description?.networkProblems ?? []
   const faults = new Map<string, string>()
   if (networkProblems.length > 0) faults.set('network', `${hostname} does not reach all nodes over the overlay`)
   if (proxyProblem !== '' && view.cluster()?.http?.enabled)
@@ -75,7 +76,8 @@ function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn):
   for (const [id, before] of Object.entries(running)) {
     const service = view.get('service', id)
     if (service === undefined || (service.meta?.updatedAtMs ?? 0) > sinceMs) continue
-    const [mode, tasks] = [effectiveMode(service), listRunning(view, id)]
+    const mode = effectiveMode(service)
+    const tasks = listRunning(view, id)
     const isLacking =
       mode?.$case === 'replicated'
         ? tasks.length < Math.min(before, mode.value.replicas)
@@ -101,7 +103,8 @@ function findVolumeObstacle(view: ReadView, nodeId: string): string {
 /** Takes one task of a service at a time, so that its other replicas serve. A job may finish first. */
 function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']> {
   const taskIds = new Set(turn.eviction?.taskIds)
-  const [waits, globals]: [string[], string[]] = [[], []]
+  const waits: string[] = []
+  const globals: string[] = []
   for (const [service, tasks] of groupTasks(view, turn.nodeId)) {
     const mode = effectiveMode(service)?.$case
     const leaves = `a task of service ${nameOf(service)} has not stopped yet`

@@ -101,7 +101,8 @@ export function applyAction(record: Maintenance | undefined, action: string, now
 
 /** A node's eviction is written with the record, so it cannot outlast the reboot. */
 function write(view: WriteView, cluster: Cluster, next: Maintenance): Maintenance {
-  const [before, record] = [Maintenance.fromPartial(cluster.maintenance ?? {}), Maintenance.fromPartial(next)]
+  const before = Maintenance.fromPartial(cluster.maintenance ?? {})
+  const record = Maintenance.fromPartial(next)
   if (isDeepStrictEqual(before, record)) return record
   // The repository has proven itself once the nodes have its package.
   const repository = record.state === 'running' ? record.upgrade?.repository : undefined

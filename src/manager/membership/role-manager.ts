@@ -147,7 +147,8 @@ class RoleManager extends RoundLoop {
 function concernsRoles({ kind, type, object, previous }: Change): boolean {
   if (kind === 'cluster') return holdsLevel(previous as Cluster | undefined) && !holdsLevel(object as Cluster)
   if (kind !== 'node') return false
-  const [after, before] = [object as Node, previous as Node | undefined]
+  const after = object as Node
+  const before = previous as Node | undefined
   return (
     type !== 'update' ||
     after.role !== before?.role ||

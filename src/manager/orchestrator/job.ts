@@ -47,7 +47,8 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
 /** A task on a node that is down stays, like one whose data is there, until the node returns or is removed. */
 function anchoredWhileDown(input: SlotInput): SlotInput['standingOf'] {
   return (task) => {
-    const [node, standing] = [input.nodeOf(task), input.standingOf(task)]
+    const node = input.nodeOf(task)
+    const standing = input.standingOf(task)
     return standing === 'free' && node !== undefined && isLost(node) ? 'anchored' : standing
   }
 }

@@ -114,7 +114,8 @@ class ServiceLoop extends RoundLoop {
       this.#queue.delete(service.id)
       return
     }
-    const [job, earlier] = [service.jobStatus, previous?.jobStatus]
+    const job = service.jobStatus
+    const earlier = previous?.jobStatus
     const iterated = job?.iteration !== earlier?.iteration || job?.stopped !== earlier?.stopped
     const rerouted = service.endpoint?.routed !== previous?.endpoint?.routed
     if (previous === undefined || service.specVersion !== previous.specVersion || iterated || rerouted)

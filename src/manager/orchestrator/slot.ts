@@ -141,7 +141,8 @@ function classify(input: SlotInput): Classes {
 function classOf(task: Task, { nodeOf, standingOf, nowMs }: SlotInput): keyof Classes {
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
   if (task.nodeId === '') return 'fit'
-  const [node, standing] = [nodeOf(task), standingOf(task)]
+  const node = nodeOf(task)
+  const standing = standingOf(task)
   if (standing === 'evicted') return 'evicted'
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
   // Its replacement could run only on the same node. If the node was only cut off, the task needs no restart.

@@ -30,7 +30,8 @@ export function findGroups(view: ReadView, ownerId: string): readonly (readonly 
     // Without a service, as after `stack rm`, the volumes stay together.
     const partners = tasks.length > 0 ? tasks.flatMap(({ volumeIds }) => volumeIds) : [volume.replication?.terms?.group]
     for (const partner of partners) {
-      const [own = [], other] = [groups.get(volume.id), groups.get(partner ?? '')]
+      const own = groups.get(volume.id) ?? []
+      const other = groups.get(partner ?? '')
       if (other === undefined || other === own) continue
       own.push(...other)
       for (const id of other) groups.set(id, own)

@@ -37,7 +37,8 @@ export class Verdicts {
 
   /** Compares in the same way, but with the given scores. */
   ranksBefore(left: number, leftScore: number, right: number, rightScore: number): boolean {
-    const [leftFailures, rightFailures] = [this.failures[left] as number, this.failures[right] as number]
+    const leftFailures = this.failures[left] as number
+    const rightFailures = this.failures[right] as number
     if (leftFailures !== rightFailures) return leftFailures < rightFailures
     return leftScore === rightScore ? left < right : leftScore < rightScore
   }

@@ -105,7 +105,8 @@ function bindTo(view: ReadView, task: Placed, first: Volume, volumes: readonly V
  * it. Further replicas are expected to get new volumes.
  */
 function findLeftBehind(view: ReadView, task: Placed, nodeId: string): string | undefined {
-  const [service, node] = [view.get('service', task.serviceId), view.get('node', nodeId)]
+  const service = view.get('service', task.serviceId)
+  const node = view.get('node', nodeId)
   const mode = service && effectiveMode(service)
   if (node === undefined || mode?.$case !== 'replicated' || mode.value.replicas > 1) return undefined
   for (const { source } of trackedMounts(task.spec)) {
@@ -146,7 +147,8 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
 }
 
 function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name' | 'unmovable'>, nodeId: string) {
-  const [{ name, unmovable }, hostname] = [volume, hostnameOf(view, nodeId)]
+  const { name, unmovable } = volume
+  const hostname = hostnameOf(view, nodeId)
   const advice =
     view.get('node', nodeId)?.status?.state === NodeState.DOWN
       ? `start that node, or restore a backup: essaim backup restore ${name}; ` +

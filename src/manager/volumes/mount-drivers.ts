@@ -40,7 +40,8 @@ function findVolumes(view: ReadView, service: Service, { source }: Mount): reado
 }
 
 function compare(volume: Volume, mount: Mount, before: Mount | undefined): readonly string[] {
-  const [wanted, present] = [driverOfMount(mount), volume.operation?.driver ?? volume.driver]
+  const wanted = driverOfMount(mount)
+  const present = volume.operation?.driver ?? volume.driver
   const isChanged = before !== undefined && formatDriver(driverOfMount(before)) !== formatDriver(wanted)
   const isTracked = traitsOf(wanted) !== undefined
   const cure = `"essaim volume update ${formatDriver(wanted)} ${volume.name}@${volume.hostname}"`

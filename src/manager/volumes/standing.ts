@@ -36,7 +36,8 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
       : destinationOf(volume) === task.nodeId
   if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
-  const [service, node] = [view.get('service', task.serviceId), view.get('node', task.nodeId)]
+  const service = view.get('service', task.serviceId)
+  const node = view.get('node', task.nodeId)
   if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || mayLeaveData(view, service, volumes))
     return 'free'
   return volumes.some(({ unmovable }) => unmovable !== '') && mustLeave(service, node) ? 'stranded' : 'anchored'

@@ -86,7 +86,8 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
       `only one replica runs, because a second server would not have the database in volume ${lone}; new replicas wait, so use one`,
     ]
   const written = listWritten(service).filter(isCommon)
-  const [single, separate] = [written.filter(isSingle), written.filter((mount) => !isSingle(mount))]
+  const single = written.filter(isSingle)
+  const separate = written.filter((mount) => !isSingle(mount))
   const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'
   return [
     ...(single.length > 0 && !isLabelled

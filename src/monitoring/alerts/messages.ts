@@ -67,7 +67,8 @@ function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice 
 }
 
 export function createTestMessage(id: string, clusterId: string, nowMs: number): AlertMessage {
-  const [Text, StartedAt] = ['Test: alerts of your Essaim cluster arrive here.', formatRfc3339(nowMs)]
+  const Text = 'Test: alerts of your Essaim cluster arrive here.'
+  const StartedAt = formatRfc3339(nowMs)
   return { ID: id, State: 'test', Cluster: clusterId, Text, StartedAt, EndedAt: null, Problem: null, Alerts: [] }
 }
 

@@ -157,7 +157,8 @@ export class HistoryDatabase {
       for (const record of records) {
         const { origin, sequence, atMs, keepMs, kind, subject, stack, user, data } = record
         if (advance.run({ origin, sequence }).changes === 0) continue
-        const [share, bytes] = [`${kind} ${user || subject}`, sizeOf(record)]
+        const share = `${kind} ${user || subject}`
+        const bytes = sizeOf(record)
         insert.run(origin, sequence, atMs, keepMs, kind, subject, stack, user, JSON.stringify(data), share, bytes)
         this.#uncheckedBytes += bytes
       }
@@ -188,7 +189,8 @@ export class HistoryDatabase {
       const largest = group.largestFirst.pop()
       if (largest === undefined) break
       const removed = remove.all(largest.share, Math.ceil(largest.count / 10)) as { bytes: number }[]
-      const [count, bytes] = [largest.count - removed.length, largest.bytes - sumBytes(removed)]
+      const count = largest.count - removed.length
+      const bytes = largest.bytes - sumBytes(removed)
       group.bytes -= largest.bytes - bytes
       if (count > 0 && removed.length > 0) group.largestFirst.push({ ...largest, count, bytes })
     }

@@ -150,7 +150,8 @@ function fold(records: readonly HistoryRecord[]): readonly HistoryEntry[] {
   const lastOfSubject = new Map<string, number>()
   for (const { atMs, subject, data } of records) {
     const stored = data as Stored
-    const [key, time] = [toFoldKey(stored), new Date(atMs).toISOString()]
+    const key = toFoldKey(stored)
+    const time = new Date(atMs).toISOString()
     const index = open.get(subject)?.get(key) ?? -1
     const entry = entries[index]
     const nodes = stored.Node === undefined ? [] : [stored.Node]

@@ -43,7 +43,9 @@ export async function largestEcho(clock: Clock, address: string, sizes: readonly
     await sleep(clock, pauseMs)
     for (let left = 2 * sizes.length; left > 0; left -= 1) {
       if (libc.recv(socket.fd, reply, reply.length, 0) < reply.length) continue
-      const [type, replyId, size] = [reply.readUInt8(20), reply.readUInt16BE(24), reply.readUInt16BE(26)]
+      const type = reply.readUInt8(20)
+      const replyId = reply.readUInt16BE(24)
+      const size = reply.readUInt16BE(26)
       if (type === ECHO_REPLY && replyId === id && sizes.includes(size)) largest = Math.max(largest, size)
     }
     if (largest === Math.max(...sizes)) break
@@ -71,7 +73,8 @@ export function reportPathMtu(address: string, mtu: number): void {
 
 function openIcmp(address: string, source = '0.0.0.0'): Disposable & { readonly fd: number } {
   const fd = check(libc.socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_ICMP), 'open a raw socket')
-  const [own, name] = [socketAddress(source, 0), socketAddress(address, 0)]
+  const own = socketAddress(source, 0)
+  const name = socketAddress(address, 0)
   // If one of these fails, so does sending.
   libc.setsockopt(fd, IPPROTO_IP, IP_MTU_DISCOVER, Int32Array.of(IP_PMTUDISC_PROBE), 4)
   libc.bind(fd, own, own.length)

@@ -182,7 +182,8 @@ export function defaultRouteSteps(
       steps.push({ do: 'route.delete', ns: path, route: route(old), tolerate: ['ESRCH', 'ENODEV', 'ENETUNREACH'] })
     if (now !== undefined) steps.push({ do: 'route.add', ns: path, route: route(now) })
   }
-  const [old6, now6] = [gatewayEndpoint6(before), gatewayEndpoint6(after)]
+  const old6 = gatewayEndpoint6(before)
+  const now6 = gatewayEndpoint6(after)
   if (old6?.endpointId !== now6?.endpointId) {
     const route = ({ interfaceName: link, ipv6 }: EndpointRecord): RouteOptions => ({
       link,

@@ -59,7 +59,8 @@ export function spawnProcess(request: SpawnRequest): Promise<number> {
 
 /** glibc makes a child ignore the signals 32 and 33, unless it is told not to. Containers would inherit that. */
 function createSpawnAttributes(): Buffer {
-  const [attributes, signals] = [Buffer.alloc(ATTRIBUTES_BYTES), Buffer.alloc(SIGNAL_SET_BYTES)]
+  const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
+  const signals = Buffer.alloc(SIGNAL_SET_BYTES)
   signals.writeBigUInt64LE(0b11n << 31n)
   libc.spawnAttributesInit(attributes)
   libc.spawnAttributesFlags(attributes, POSIX_SPAWN_SETSIGDEF)

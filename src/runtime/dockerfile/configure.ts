@@ -164,7 +164,8 @@ const PORT_WORK = 40
  */
 function parsePorts(word: string, work: Allowance): readonly string[] {
   const [, first = '', last = first, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/i.exec(word) ?? []
-  const [from, to] = [Number(first), Number(last)]
+  const from = Number(first)
+  const to = Number(last)
   if (first === '' || from < 1 || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)
   work.spend(PORT_WORK * (to - from + 1))
   return Array.from({ length: to - from + 1 }, (_unused, index) => `${from + index}/${protocol.toLowerCase()}`)

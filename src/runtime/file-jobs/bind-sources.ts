@@ -42,7 +42,8 @@ export function findBindSource(request: BindRequest): BindSource {
   const passed: { readonly link: string; readonly folder: string | undefined }[] = []
   const seen = { isExposed: false }
   const step = (here: string, name: string): string => {
-    const [path, [folder]] = [join(here, name), writableAround(here)]
+    const path = join(here, name)
+    const [folder] = writableAround(here)
     if (path === here) return here
     seen.isExposed ||= folder !== undefined
     const target = findTarget(path)
@@ -51,7 +52,8 @@ export function findBindSource(request: BindRequest): BindSource {
       throw invalidArgument('bad-mount', `too many links at ${source}`)
     return target.split('/').reduce(step, target.startsWith('/') ? '/' : here)
   }
-  let [written, real] = ['/', '/']
+  let written = '/'
+  let real = '/'
   for (const name of source.split('/')) {
     written = join(written, name)
     real = step(real, name)

@@ -18,7 +18,8 @@ export interface LinkRules {
   readonly covered: readonly string[]
 }
 
-const [SEARCH, WRITE] = [1, 2]
+const SEARCH = 1
+const WRITE = 2
 
 export class GuardedLinks {
   readonly #rootFd: number

@@ -15,7 +15,8 @@ export interface FileSystemSpace {
 
 export function measureSpace(path: string): FileSystemSpace {
   const { blocks, bavail, bsize, files, ffree } = statfsSync(path)
-  const [freeBytes, totalBytes] = [bavail * bsize, blocks * bsize]
+  const freeBytes = bavail * bsize
+  const totalBytes = blocks * bsize
   return { device: statSync(path).dev, freeBytes, totalBytes, freeInodes: ffree, totalInodes: files }
 }
 

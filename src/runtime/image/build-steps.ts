@@ -186,7 +186,8 @@ function nextEntry(
   parent: StoredImage | undefined,
   createdBy: string,
 ): ImageHistoryEntry | undefined {
-  const [done, all] = [parent?.document.history ?? [], source.document.history ?? []]
+  const done = parent?.document.history ?? []
+  const all = source.document.history ?? []
   const sameSteps = done.every(
     (entry, index) => entry.created_by === all[index]?.created_by && entry.empty_layer === all[index]?.empty_layer,
   )

@@ -271,7 +271,8 @@ export class Ingest {
     this.#progress.resolve(undefined)
     this.#progress = Promise.withResolvers()
     // Only complete parts are written back. A page that is still being filled would be written twice.
-    const [start, end] = [this.#writtenBack, size - (size % WRITEBACK_BYTES)]
+    const start = this.#writtenBack
+    const end = size - (size % WRITEBACK_BYTES)
     this.#writtenBack = end
     if (end > start) await startWriteback(this.#file.fd, start, end - start)
   }

@@ -27,7 +27,8 @@ export async function squashImage(
   baseId: string,
   signal: AbortSignal,
 ): Promise<string> {
-  const [image, base] = [store.need(imageId), baseId === '' ? undefined : store.need(baseId)]
+  const image = store.need(imageId)
+  const base = baseId === '' ? undefined : store.need(baseId)
   const kept = base?.chainIds ?? []
   if (image.chainIds.length === kept.length) return imageId
   using stack = new DisposableStack()
@@ -71,7 +72,8 @@ function squashedDocument(
 async function* difference(folders: Readonly<Record<'before' | 'added' | 'after', string>>): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
   const open = (folder: string): number => stack.adopt(openSync(folder, OPEN_FOLDER), closeSync)
-  const [before, after] = [open(folders.before), open(folders.after)]
+  const before = open(folders.before)
+  const after = open(folders.after)
   yield* whiteouts(before, after, '')
   // Only the folders in `added` need a comparison: a layer that deletes an entry also contains its parent folder.
   for await (const { path, stats } of entriesBelow(open(folders.added)))

@@ -81,7 +81,8 @@ async function hasSameContent(
   for (let position = 0; position < stats.size; position += PART_BYTES) {
     signal.throwIfAborted()
     const length = Math.min(PART_BYTES, stats.size - position)
-    const [a, b] = [one.subarray(0, length), other.subarray(0, length)]
+    const a = one.subarray(0, length)
+    const b = other.subarray(0, length)
     if ((await readAt(first, a, position)) !== (await readAt(second, b, position)) || !a.equals(b)) return false
   }
   return true

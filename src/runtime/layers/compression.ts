@@ -77,7 +77,8 @@ function limitExpansion({ bytes, ratio }: ExpansionLimit): {
   readonly compressed: Transform
   readonly uncompressed: Transform
 } {
-  let [read, written] = [0, 0]
+  let read = 0
+  let written = 0
   const compressed = new Transform({
     transform(chunk: Buffer, _encoding, done) {
       read += chunk.length
@@ -183,7 +184,8 @@ const deflating = pLimit(DEFLATING_THREADS)
  */
 export async function* gzip(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const parts: Promise<Buffer>[] = [Promise.resolve(GZIP_HEADER)]
-  let [checksum, size] = [0, 0]
+  let checksum = 0
+  let size = 0
   let dictionary: Buffer = Buffer.alloc(0)
   for await (const chunk of chunks) {
     const options = { dictionary, finishFlush: constants.Z_SYNC_FLUSH, chunkSize: CHUNK_BYTES }

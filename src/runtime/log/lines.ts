@@ -74,7 +74,8 @@ export class LineReader {
     wanted: (line: LogLine) => boolean,
     signal: AbortSignal,
   ): Promise<{ readonly offset: number } | { readonly found: number }> {
-    let [position, found] = [end, 0]
+    let position = end
+    let found = 0
     while (position > 0 && !signal.aborted) {
       const size = Math.min(BLOCK_BYTES, position)
       const start = position - size

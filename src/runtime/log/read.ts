@@ -256,7 +256,8 @@ async function* compressedLines(
   reader: LineReader,
   start = 0,
 ): AsyncGenerator<Pick<LineBatch, 'lines'>> {
-  let [rest, position] = [Buffer.alloc(0), 0]
+  let rest = Buffer.alloc(0)
+  let position = 0
   // `pipeline` destroys both streams when the reader stops early, and passes their errors to the reader.
   const plain = pipeline(handle.createReadStream({ autoClose: false, start: 0 }), createGunzip(), () => undefined)
   for await (const block of plain as AsyncIterable<Buffer>) {

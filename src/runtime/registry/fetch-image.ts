@@ -225,7 +225,8 @@ export class ImageFetcher {
     for (const { digest } of layers) lease.blob(digest)
     const unpacks = pLimit(UNPACKS_AT_ONCE)
     await allOrNone(layers.entries(), request.context.signal, ([index, blob], signal) => {
-      const [parent = '', diffId = ''] = [chains[index - 1], document.rootfs.diff_ids[index]]
+      const parent = chains[index - 1] ?? ''
+      const diffId = document.rootfs.diff_ids[index] ?? ''
       return this.#layer({ request, blob, parent, diffId, unpacks, offers, signal })
     })
   }

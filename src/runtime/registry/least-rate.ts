@@ -24,7 +24,8 @@ function watched(
   fromRequest: boolean,
 ): Dispatcher.DispatchHandler {
   let timer: Timer | undefined
-  let [bytes, waitedS] = [0, 0]
+  let bytes = 0
+  let waitedS = 0
   const tick = (controller: Dispatcher.DispatchController): void => {
     if (bytes >= LEAST_BYTES) [bytes, waitedS] = [0, 0]
     // Do not count the time while our own reader has paused the answer: the server cannot send then.

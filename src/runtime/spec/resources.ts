@@ -128,8 +128,10 @@ function planCpu(request: ResourceRequest, features: CgroupFeatures, drop: Drop)
   const period = nano > 0 ? DEFAULT_CPU_PERIOD_US : (request.CpuPeriod ?? 0)
   const quota = nano > 0 ? Math.round((nano * DEFAULT_CPU_PERIOD_US) / 1e9) : (request.CpuQuota ?? 0)
   const shares = request.CpuShares ?? 0
-  const [cpus, mems] = [request.CpusetCpus ?? '', request.CpusetMems ?? '']
-  const [rtRuntime, rtPeriod] = [request.CpuRealtimeRuntime ?? 0, request.CpuRealtimePeriod ?? 0]
+  const cpus = request.CpusetCpus ?? ''
+  const mems = request.CpusetMems ?? ''
+  const rtRuntime = request.CpuRealtimeRuntime ?? 0
+  const rtPeriod = request.CpuRealtimePeriod ?? 0
   const wantsCpu = period > 0 || quota !== 0 || shares > 0
   const noCpu =
     wantsCpu &&

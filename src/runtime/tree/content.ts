@@ -12,7 +12,8 @@ const WRITE_CHUNKS = 512
 /** The kernel copies this much in one call. An abort takes effect between two calls. */
 const RANGE_BYTES = 32 << 20
 
-const [readOnPool, writeOnPool] = [promisify(read), promisify(writev)]
+const readOnPool = promisify(read)
+const writeOnPool = promisify(writev)
 
 /**
  * Opens the content of a regular file that was opened with OPEN_PATH. Fails instead of waiting if another process holds

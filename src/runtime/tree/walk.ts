@@ -61,7 +61,8 @@ export async function* entriesBelow(
       const fd = openEntry(folder.fd, name)
       if (fd === undefined) continue
       try {
-        const [path, stats] = [folder.prefix + name, fstatSync(fd)]
+        const path = folder.prefix + name
+        const stats = fstatSync(fd)
         yield { path, fd, stats }
         if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats, path)) folders.push(enter(fd, `${path}/`))
       } finally {

@@ -105,7 +105,8 @@ export interface FolderSurvey {
 }
 
 export async function surveyFolder(folder: string, signal?: AbortSignal): Promise<FolderSurvey> {
-  let [bytes, fingerprint] = [0, 0]
+  let bytes = 0
+  let fingerprint = 0
   await walk(folder, (_path, stats) => {
     signal?.throwIfAborted()
     bytes += (stats.blocks * BLOCK_BYTES) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)

@@ -49,7 +49,8 @@ export function createLocalDriver(clock: Clock): VolumeDriver {
     },
     dataPath: (volume) => (volume.options === null ? mountPointOf(volume) : undefined),
     async mount(volume, findSource) {
-      const [plan, path] = [planVolumeMount(volume.options ?? {}), mountPointOf(volume)]
+      const plan = planVolumeMount(volume.options ?? {})
+      const path = mountPointOf(volume)
       if (plan === undefined || isInMountTable(path)) return
       const waits = plan.isBind ? mayHang(plan.device) : plan.type !== 'tmpfs'
       const part = plan.isBind ? (await findSource?.(plan.device))?.part : undefined

@@ -107,7 +107,8 @@ export class VolumeFolders {
   *loadShelf(shelf: Shelf): Generator<PlacedRecord> {
     const root = join(this.#root, shelf)
     for (const name of existsSync(root) ? readdirSync(root) : []) {
-      const [folder, data] = [join(root, name), join(root, name, '_data')]
+      const folder = join(root, name)
+      const data = join(root, name, '_data')
       const record = readRecord(folder)
       if (record) yield record
       else if (!existsSync(data) || readdirSync(data).length === 0) this.#deleteInBackground(folder)

@@ -340,7 +340,8 @@ export class Volumes implements VolumeService {
   }
 
   #driver(name: string): VolumeDriver {
-    const [clock, logger] = [this.#clock, this.#logger]
+    const clock = this.#clock
+    const logger = this.#logger
     return this.#drivers.get(name) ?? createPluginDriver({ plugins: this.#pluginsFor(name), clock, logger }, name)
   }
 

@@ -14,7 +14,8 @@ import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deploye
 
 /** Returns the stack that the labels name, or else that of the stored object, or else that of the name's prefix. */
 function chooseStack({ user }: Deployer, sent: Annotations | undefined, current: Annotated | undefined): string {
-  const [name, stacks] = [sent?.name ?? '', grantsOf(user, 'Stacks')]
+  const name = sent?.name ?? ''
+  const stacks = grantsOf(user, 'Stacks')
   const stack = ownerOf(sent?.labels) || (current ? stackOwning(current) : findPrefix(stacks, name))
   if (stack === undefined)
     throw refusal(user, 'Name', `use the name ${name}`, {

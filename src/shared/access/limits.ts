@@ -99,7 +99,8 @@ export function judgeVolumeCount(deployer: Deployer, before: Service | undefined
     const tasks = service ? countTasks(service, nodes) : 0
     return source.includes('.Task.Slot') ? tasks : Math.min(tasks, nodes)
   }
-  const [known, sources] = [new Set(volumesOf(before)), volumesOf(after)]
+  const known = new Set(volumesOf(before))
+  const sources = volumesOf(after)
   const field = 'TaskTemplate.ContainerSpec.Mounts'
   if (sources.length > Math.max(MAX_MOUNTED_VOLUMES, known.size))
     throw refusal(user, field, `mount more than ${MAX_MOUNTED_VOLUMES} volumes`, {
@@ -119,10 +120,8 @@ export function judgeVolumeCount(deployer: Deployer, before: Service | undefined
 /** @param wanted how many volumes the user's services need so far */
 export function judgeVolumeLimit({ user, facts }: Deployer, field: string, added: number, wanted = 0): void {
   const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
-  const [total, limit] = [
-    Math.max(stored, wanted) + added,
-    Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES),
-  ]
+  const total = Math.max(stored, wanted) + added
+  const limit = Math.max(limitsOf(user).tasks * VOLUMES_PER_TASK, MIN_VOLUMES)
   const option = `--limit-tasks ${Math.ceil(total / VOLUMES_PER_TASK)}`
   if (total > limit) throw refusal(user, field, `have more than ${limit} volumes`, { option })
 }
@@ -198,7 +197,8 @@ function judgeLimitsOf(
       const fileBytes = key === 'memoryBytes' ? countFileBytes(listFiles(deployer, service)) : 0
       return (each + (fileBytes > FREE_FILE_BYTES ? fileBytes : 0)) * countTasks(service, nodes) || 0
     }
-    const [limit, wanted] = [limitsOf(user)[key], usedBy(after, isRestored ? 0 : Infinity)]
+    const limit = limitsOf(user)[key]
+    const wanted = usedBy(after, isRestored ? 0 : Infinity)
     if (wanted === Infinity && limit < Infinity)
       throw refusal(user, field, `run a service without a limit of ${noun}`, { advice: 'set deploy.resources.limits' })
     const total = others.reduce(

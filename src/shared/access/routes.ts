@@ -37,7 +37,8 @@ const covers = (wildcard: string, host: string): boolean =>
 
 export function judgeRoutes(deployer: Deployer, stack: string, before: Service | undefined, service: Service): void {
   const { user, facts } = deployer
-  const [labels, confined] = [parsedLabels(service), labelsOf(service)[CONFINED_LABEL]]
+  const labels = parsedLabels(service)
+  const confined = labelsOf(service)[CONFINED_LABEL]
   const shared = confined?.split(',').filter((name) => name !== '')
   const foreign = shared?.find((name) => !grantsOf(user, 'Middlewares').includes(name))
   if (foreign !== undefined) throw refusal(user, 'Labels', `use the middleware ${foreign}`, ['Middlewares', foreign])

@@ -54,7 +54,8 @@ export function withGrantsOf(
 export function inStack(users: Users, user: StoredUser, stack: string): StoredUser {
   const account = mayDeploy(user, stack) ? users.get('user', stackAccountId(stack)) : undefined
   if (account?.spec === undefined) return user
-  const [own = UserSpec.create(), granted] = [withGrantsOf(user, [account], GRANT_NAMES).spec, account.spec]
+  const own = withGrantsOf(user, [account], GRANT_NAMES).spec ?? UserSpec.create()
+  const granted = account.spec
   const lower = (key: 'memoryBytes' | 'nanoCpus' | 'tasks' | 'imageBytes'): number =>
     Math.min(own[key] || granted[key], granted[key] || own[key])
   const limits = { memoryBytes: lower('memoryBytes'), nanoCpus: lower('nanoCpus'), tasks: lower('tasks') }

@@ -79,7 +79,8 @@ export function requireNetwork({ user }: Deployer, network: Network | undefined,
 export function judgeNamesOnNetworks(deployer: Deployer, stack: string, task: TaskSpec, serviceName: string): void {
   const { user, facts } = deployer
   const others = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
-  const [hostname, shortName] = [containerIn(task)?.hostname ?? '', serviceName.slice(stack.length + 1)]
+  const hostname = containerIn(task)?.hostname ?? ''
+  const shortName = serviceName.slice(stack.length + 1)
   for (const { target, aliases } of task.networks) {
     const isOwn = mayDeploy(user, stackOwning(facts.get('network', target) ?? {}))
     if (isOwn && !others.some(({ spec }) => spec?.task?.networks.some((each) => each.target === target))) continue

@@ -177,7 +177,8 @@ export function validateUserSpec(spec: UserSpec | undefined): asserts spec is Us
   if (isAccount && (spec.role !== 'deployer' || !isAlone))
     throw bad('Grants.Stacks', `of ${name} must name only that stack, with the role deployer`)
   for (const grant of GRANT_NAMES) {
-    const [values, [form, allowed]] = [spec.grants[grant]?.values ?? [], GRANT_FORMS[grant]]
+    const values = spec.grants[grant]?.values ?? []
+    const [form, allowed] = GRANT_FORMS[grant]
     if (values.length > MAX_GRANT_VALUES) throw bad(`Grants.${grant}`, `may have ${MAX_GRANT_VALUES} values`)
     const wrong = values.find((value) => value.length > MAX_GRANT_LENGTH || !form.test(value))
     if (wrong !== undefined) throw bad(`Grants.${grant}`, `must be ${allowed}, not "${wrong}"`)

@@ -3,7 +3,10 @@ import * as z from 'zod/mini'
 import type { StackGitUpdate } from './git.ts'
 import { invalidArgument } from '../base/errors.ts'
 
-const [TEXT, TEXTS, FLAG, INTEGER] = [z.string(), z.array(z.string()), z.boolean(), z.int()]
+const TEXT = z.string()
+const TEXTS = z.array(z.string())
+const FLAG = z.boolean()
+const INTEGER = z.int()
 /** They are stored with a branch. */
 const IDS = z.array(TEXT.check(z.maxLength(200))).check(z.maxLength(10))
 const PREVIEWS = { Pattern: TEXT, Domain: TEXT, Limit: INTEGER, SleepMs: INTEGER, ExpireMs: INTEGER, DataFrom: TEXT }

@@ -45,7 +45,8 @@ export class ProcessorShare {
   meter(userId: string): () => void {
     let lastMs = this.#clock.processorMs?.() ?? 0
     return () => {
-      const [nowMs, usedMs] = [this.#clock.monotonicMs(), (this.#clock.processorMs?.() ?? 0) - lastMs]
+      const nowMs = this.#clock.monotonicMs()
+      const usedMs = (this.#clock.processorMs?.() ?? 0) - lastMs
       lastMs += usedMs
       for (const [id, atMs] of this.#restedAtMs) if (atMs <= nowMs) this.#restedAtMs.delete(id)
       const restedAtMs = (this.#restedAtMs.get(userId) ?? nowMs) + usedMs / SHARE

@@ -65,7 +65,8 @@ export async function runProgram(
   const child = spawn(program, args, { env, detached, stdio: [input ? 'pipe' : 'ignore', output, output] })
   const tooLong = new AbortController()
   const chunks: Buffer[] = []
-  let [bytes, stderr] = [0, '']
+  let bytes = 0
+  let stderr = ''
   // A program may end without reading its input. Its exit code tells whether that is a failure.
   child.stdin?.on('error', () => undefined).end(input)
   child.stdout?.on('data', (chunk: Buffer) => {
@@ -114,7 +115,8 @@ export function runProgramSync(program: string, args: readonly string[], options
   if (systemErrorCode(error) === 'ETIMEDOUT') throw toFailure(program, describeLimit(timeoutMs))
   if (systemErrorCode(error) === 'ENOBUFS') throw toFailure(program, TOO_LONG)
   if (status === null && signal === null) throw toStartError(program, error)
-  const [stdout, stderr] = [output[1] ?? '', (output[2] ?? '').slice(-ERROR_TEXT_LENGTH)]
+  const stdout = output[1] ?? ''
+  const stderr = (output[2] ?? '').slice(-ERROR_TEXT_LENGTH)
   return toResult(program, { status, signal, stdout, stderr }, options)
 }
 

@@ -42,8 +42,10 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
     ([other, each]) => each['build'] && (other === name || isSameImage(parseText(each['image']), image)),
   ) ?? [name, undefined]
   if (source === undefined || (image !== undefined && source['pull_policy'] === 'always')) return { image }
-  const [place, build] = [`services.${builder}.build`, buildOf(source['build'])]
-  const [context, builtName] = [parseText(build['context']) ?? '.', toImageName(`${stack}_${name}`)]
+  const place = `services.${builder}.build`
+  const build = buildOf(source['build'])
+  const context = parseText(build['context']) ?? '.'
+  const builtName = toImageName(`${stack}_${name}`)
   const current = running.get(name)
   const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
   if (
@@ -132,7 +134,8 @@ export function warnOfPrivateFiles(
   for (const { name, build, upload } of images) {
     if (upload === undefined || seen.has(upload.id) || !COPIES_ALL.test(build?.Dockerfile ?? '')) continue
     seen.add(upload.id)
-    const [folder, rules] = [conversion.file.folder.inspect?.(upload.path), new IgnoreRules(upload.ignore)]
+    const folder = conversion.file.folder.inspect?.(upload.path)
+    const rules = new IgnoreRules(upload.ignore)
     const copied = PRIVATE_NAMES.filter(
       (each) =>
         folder?.kind === 'folder' &&

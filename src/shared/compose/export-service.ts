@@ -39,7 +39,8 @@ const unless = (usual: unknown, value: unknown): unknown => (value === usual ? u
 export function toComposeService(name: string, spec: Tree, declare: ExportDeclarations): Tree {
   const task = tree(spec['TaskTemplate'])
   const container = tree(task['ContainerSpec'])
-  const [image, written] = [String(container['Image']), parseLabels(spec['Labels'])[IMAGE_LABEL]]
+  const image = String(container['Image'])
+  const written = parseLabels(spec['Labels'])[IMAGE_LABEL]
   return {
     image: written !== undefined && taggedImage(written) === image ? written : image,
     ...toProcess(container, spec['Labels']),
@@ -139,7 +140,9 @@ function toNetworks(name: string, attachments: readonly Tree[], declare: ExportD
 
 function toMount(mount: Tree, declare: ExportDeclarations): unknown {
   const { Type: type, Source, Target: target, ReadOnly, Consistency } = mount
-  const [bind, volume, tmpfs] = [tree(mount['BindOptions']), tree(mount['VolumeOptions']), tree(mount['TmpfsOptions'])]
+  const bind = tree(mount['BindOptions'])
+  const volume = tree(mount['VolumeOptions'])
+  const tmpfs = tree(mount['TmpfsOptions'])
   const source = type === 'volume' && Source ? declare.volume(String(Source), volume) : parseText(Source)
   const recursive = Object.entries(RECURSIVE).find(([, field]) => bind[field] === true)?.[0]
   const options = compact(
@@ -186,7 +189,9 @@ function toHealthCheck({ Test, Interval, Timeout, StartPeriod, StartInterval, Re
 const MODES = { Replicated: undefined, Global: 'global', ReplicatedJob: 'replicated-job', GlobalJob: 'global-job' }
 
 function toDeploy(spec: Tree, task: Tree): Tree | undefined {
-  const [mode, placement, restart] = [tree(spec['Mode']), tree(task['Placement']), tree(task['RestartPolicy'])]
+  const mode = tree(spec['Mode'])
+  const placement = tree(task['Placement'])
+  const restart = tree(task['RestartPolicy'])
   const { Limits, Reservations } = tree(task['Resources'])
   return compact({
     mode: Object.entries(MODES).find(([field]) => field in mode)?.[1],

@@ -46,7 +46,8 @@ export const basename = (path: string): string => path.slice(path.lastIndexOf('/
 
 /** Returns the way from one absolute path to another. It is `.`, or starts with `./` or `..`. */
 export function relative(from: string, to: string): string {
-  const [start, end] = [from.split('/').filter(Boolean), to.split('/').filter(Boolean)]
+  const start = from.split('/').filter(Boolean)
+  const end = to.split('/').filter(Boolean)
   const firstOther = start.findIndex((name, index) => name !== end[index])
   const common = firstOther < 0 ? start.length : firstOther
   return [...(firstOther < 0 ? ['.'] : start.slice(common).map(() => '..')), ...end.slice(common)].join('/')

@@ -31,7 +31,8 @@ export function interpolate(
 function expand(text: string, context: Interpolation, depth: number): string {
   if (depth > MAX_DEPTH) throw invalid(context)
   const start = /\$(\$|\{|[A-Za-z_]\w*)/g
-  let [result, at] = ['', 0]
+  let result = ''
+  let at = 0
   for (let found = start.exec(text); found !== null; found = start.exec(text)) {
     const [, word = ''] = found
     result += text.slice(at, found.index)
@@ -55,7 +56,8 @@ function invalid({ place }: Interpolation): Error {
 
 /** Braces in a default come in pairs, as in `${SETTINGS:-{"a":1}}`. If they do not, the last one ends the variable. */
 function closingBrace(text: string, from: number): number {
-  let [depth, last] = [1, -1]
+  let depth = 1
+  let last = -1
   for (let at = from; at < text.length && depth > 0; at += 1) {
     if (text[at] === '{') depth += 1
     else if (text[at] === '}') [depth, last] = [depth - 1, at]

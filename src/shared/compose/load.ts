@@ -149,7 +149,8 @@ function extended({ name, heir, document, loading, depth }: Extending): unknown 
   if (depth > MAX_DEPTH) throw refuse(': circular reference in extends')
   const { extends: reference, ...own } = service
   const base = isRecord(reference) ? reference : { service: reference }
-  const [otherName, otherFile] = [parseText(base['service']), parseText(base['file'])]
+  const otherName = parseText(base['service'])
+  const otherFile = parseText(base['file'])
   if (otherName === undefined) throw refuse('.extends needs the name of a service')
   const path = otherFile === undefined ? undefined : resolvePath(loading.workingDir, otherFile)
   const other = path === undefined ? document : read(path, loading)
@@ -204,7 +205,8 @@ const RESOURCES = ['services', 'networks', 'volumes', 'secrets', 'configs'] as c
 function joined(file: string, base: Tree, over: Tree): Tree {
   const merged: Record<string, unknown> = { ...base, ...over }
   for (const kind of RESOURCES) {
-    const [before, after] = [tree(base[kind]), tree(over[kind])]
+    const before = tree(base[kind])
+    const after = tree(over[kind])
     for (const [name, value] of Object.entries(after)) {
       if (name in before && !isSame(before[name], value))
         throw invalidArgument('compose-file', `${file}: ${kind}.${name} conflicts with an imported resource`)

@@ -140,7 +140,8 @@ function isEarlierReading(value: string, running: string): boolean {
 
 /** Keeps the numbers with which a service runs. One may be a password that a database has stored. */
 export function withRunningNumbers({ running, mayChange }: Conversion, name: string, service: Tree): Tree {
-  const [written, current] = [parsePairs(service['environment']), parsePairs(running.get(name)?.container['Env'])]
+  const written = parsePairs(service['environment'])
+  const current = parsePairs(running.get(name)?.container['Env'])
   const kept = Object.entries(current).filter(([key, value]) => isEarlierReading(written[key] ?? '', value ?? ''))
   const change = `get other digits in ${kept.map(([key]) => key).join(', ')}`
   return kept.length === 0 || mayChange(name, 'environment', change)

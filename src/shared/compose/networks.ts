@@ -25,7 +25,8 @@ function networkOfMode(name: string, service: Tree): readonly [key: string, netw
 const networkMode: Meaning = (service, name, { stack, file, refuse, warn }) => {
   const [key, network] = networkOfMode(name, service) ?? []
   if (key === undefined || network === undefined) return undefined
-  const [place, mode] = [`services.${name}`, String(service['network_mode'])]
+  const place = `services.${name}`
+  const mode = String(service['network_mode'])
   if (listed(service['networks']).length > 0)
     refuse(`${place}.network_mode`, 'cannot be combined with networks; remove one of them')
   const usual = nameOf('networks', 'default', tree(tree(file.tree['networks'])['default']), stack).name
@@ -94,7 +95,8 @@ export function toClusterNetworks(conversion: Conversion, existing: RunningStack
   const { file, services, stack, refuse, warn } = conversion
   const used = new Set([...services.values()].flatMap((service) => Object.keys(networksOf(service))))
   const convert = (key: string, network: Tree): Tree => {
-    const [place, { name, external }] = [`networks.${key}`, nameOf('networks', key, network, stack)]
+    const place = `networks.${key}`
+    const { name, external } = nameOf('networks', key, network, stack)
     if (external || !used.has(key)) return network
     if (parseBool(network['enable_ipv4']) === false)
       refuse(`${place}.enable_ipv4`, 'every network has IPv4; remove this key')

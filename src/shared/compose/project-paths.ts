@@ -55,7 +55,8 @@ function toProjectMount(
   const source = parseText(entry['source']) ?? ''
   if (entry['type'] !== 'bind' || source === '' || isAbsolute(source) || !parseText(entry['target'])?.startsWith('/'))
     return undefined
-  const [place, path] = [`services.${service}.volumes[${index}]`, hostPath(source, file.folder)]
+  const place = `services.${service}.volumes[${index}]`
+  const path = hostPath(source, file.folder)
   const isReadOnly = parseBool(entry['read_only']) === true
   return { service, place, entry, source, path, target: cleanTarget(entry['target']), isReadOnly }
 }
@@ -273,7 +274,9 @@ function findFormerFolder(conversion: Conversion, mount: ProjectMount): string |
     listed(volumes).map((entry) => toLongVolume(entry)['source']),
   )
   const isFormer = (service: string, { Type, Source, Target, ReadOnly }: Tree): boolean => {
-    const [source, target, isOwn] = [String(Source), cleanTarget(Target), service === `${stack}_${mount.service}`]
+    const source = String(Source)
+    const target = cleanTarget(Target)
+    const isOwn = service === `${stack}_${mount.service}`
     if (Type !== 'bind') return false
     if (source === mount.path || (isOwn && target === mount.target)) return true
     if (ReadOnly === true || written.includes(source)) return false

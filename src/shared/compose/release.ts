@@ -163,7 +163,8 @@ interface Prepared extends ServiceImage, ServicePaths {
 function prepare(conversion: Conversion, name: string, written: Tree): Prepared {
   checkService(conversion, name, written)
   checkVolumes(conversion, name, written)
-  const [image, paths] = [findImage(conversion, name, written), toServicePaths(conversion, name)]
+  const image = findImage(conversion, name, written)
+  const paths = toServicePaths(conversion, name)
   const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
   const steps = toSteps(name, service, written['image'])
@@ -226,10 +227,8 @@ function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }:
 function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'): Tree {
   const usedBy = (users: readonly Tree[]): readonly unknown[] =>
     users.flatMap((user) => referencesIn(user[kind]).map(({ source }) => source))
-  const [byTasks, byBuilds] = [
-    usedBy([...services.values()]),
-    usedBy([...services.values()].map(({ build }) => tree(build))),
-  ]
+  const byTasks = usedBy([...services.values()])
+  const byBuilds = usedBy([...services.values()].map(({ build }) => tree(build)))
   const isMissing = ({ file: path, environment, external }: Tree): boolean =>
     typeof path === 'string'
       ? file.folder.read(hostPath(path, file.folder)) === undefined
@@ -248,7 +247,8 @@ function withImageLabel(current: RunningService | undefined, spec: Tree, image: 
 }
 
 function toService(conversion: Conversion, stack: Stack, prepared: Prepared): ReleaseService {
-  const [{ name, service, steps, build, shipped }, namespace] = [prepared, conversion.stack]
+  const { name, service, steps, build, shipped } = prepared
+  const namespace = conversion.stack
   const specOf = (key: string): Tree => stack.services.find(({ Name }) => Name === `${namespace}_${key}`) ?? {}
   const dependencies = stack.dependencies.get(`${namespace}_${name}`)
   return {

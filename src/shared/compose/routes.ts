@@ -15,7 +15,8 @@ export const routingOf = (labels: unknown): readonly Label[] =>
 
 /** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
 export const routes: Meaning = (service, name, { services, stack }) => {
-  const [wanted, labels] = [routingOf(service['labels']), tree(service['deploy'])['labels']]
+  const wanted = routingOf(service['labels'])
+  const labels = tree(service['deploy'])['labels']
   // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
   const hasOwnProxy = [...services.values()].some(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
   const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))

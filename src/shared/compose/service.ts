@@ -289,7 +289,8 @@ function deviceRequests(place: string, reserved: unknown, gpus: unknown): readon
   const requests = [...entries(reserved), ...ofGpus.map((each): Tree => ({ ...each, capabilities: ['gpu'] }))]
   if (requests.length === 0) return undefined
   return requests.map((request) => {
-    const [ids, classes] = [parseList(request['device_ids']), parseList(request['capabilities'])]
+    const ids = parseList(request['device_ids'])
+    const classes = parseList(request['capabilities'])
     const count = parseText(request['count']) ?? (ids === undefined ? 'all' : '0')
     if (!/^(all|-1|\d+)$/.test(count))
       throw errorAt(place, `${place}: the count of devices must be a number or "all", not "${count}"`)

@@ -65,7 +65,8 @@ export function compareSpecs(
   next: object,
   networks: ReadonlyMap<string, string>,
 ): readonly SpecDifference[] {
-  const [before, after] = [flatten(current, '', networks), flatten(next, '', networks)]
+  const before = flatten(current, '', networks)
+  const after = flatten(next, '', networks)
   const paths = [...new Set([...before.keys(), ...after.keys()])].filter((path) => before.get(path) !== after.get(path))
   return paths.sort().map((path) => toChange(path, before.get(path), after.get(path)))
 }

@@ -13,7 +13,8 @@ const DATA_FOLDER = /^\/(var\/lib|bitnami)\/|\/(data|db|uploads|storage|media)$/
 export function checkVolumes(conversion: Conversion, name: string, service: Tree): void {
   for (const [index, entry] of listed(service['volumes']).map(toLongVolume).entries()) {
     if ((entry['type'] ?? 'volume') !== 'volume') continue
-    const [place, key] = [`services.${name}.volumes[${index}]`, parseText(entry['source'])]
+    const place = `services.${name}.volumes[${index}]`
+    const key = parseText(entry['source'])
     if (key === undefined) checkAnonymous(conversion, name, place, entry)
     else checkNamed(conversion, place, key)
   }

@@ -132,7 +132,8 @@ const READERS: Readonly<Record<string, Reader>> = {
     ...cors(labels),
   ],
   inflightreq: (labels) => {
-    const [requests = 0, key] = [labels.integer('amount', 0, MOST_REQUESTS), limitKey(labels, 'host')]
+    const requests = labels.integer('amount', 0, MOST_REQUESTS) ?? 0
+    const key = limitKey(labels, 'host')
     return requests === 0 ? [] : [{ kind: 'openLimit', requests, key }]
   },
   ipallowlist: allowClients,
@@ -239,7 +240,8 @@ function clientStrategy(parent: LabelTree): ClientStrategy | undefined {
   // Without its option, the middleware would check the address of the proxy, which is often allowed.
   const unknown = labels.names().find((name) => !options.includes(name.replace(/\[\d+\]$/, '')))
   if (unknown !== undefined) throw labels.invalid(unknown, `is not one of ${options.join(', ')}`)
-  const [depth = 0, ranges] = [labels.integer('depth', 0, 1_000), labels.list('excludedips')]
+  const depth = labels.integer('depth', 0, 1_000) ?? 0
+  const ranges = labels.list('excludedips')
   if (!ranges.every(isAddressRange))
     throw labels.invalid('excludedips', 'must be IP addresses or subnets, separated by commas')
   const excluded = depth > 0 ? [] : ranges

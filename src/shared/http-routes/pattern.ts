@@ -72,7 +72,8 @@ class PatternParser {
   /** Reads up to the end of the text, or of the group if `depth` is above 0. */
   sequence(depth: number): Pattern {
     if (depth > NESTING_LIMIT) throw this.#invalid(`is nested more than ${NESTING_LIMIT} times`)
-    let [source, bytes] = ['', 0]
+    let source = ''
+    let bytes = 0
     while (this.#at < this.#text.length && (depth === 0 || this.#text[this.#at] !== ')')) {
       const quoted = this.#take('quoted')
       if (quoted) {

@@ -67,9 +67,11 @@ function overlaps6(left: Cidr6, right: Cidr6): boolean {
 
 /** Returns true when two prefixes are of the same family and overlap. */
 export function cidrTextsOverlap(left: string, right: string): boolean {
-  const [one, other] = [parseCidr(left), parseCidr(right)]
+  const one = parseCidr(left)
+  const other = parseCidr(right)
   if (one !== undefined && other !== undefined) return overlaps(one, other)
-  const [one6, other6] = [parseCidr6(left), parseCidr6(right)]
+  const one6 = parseCidr6(left)
+  const other6 = parseCidr6(right)
   return one6 !== undefined && other6 !== undefined && overlaps6(one6, other6)
 }
 

@@ -92,7 +92,8 @@ export class PeerServer {
       const name = String(call ?? stream)
       if (findCall(name) === undefined) throw unknownCall(name)
       const context = { caller: await this.admit(socket, name), signal: closed.signal }
-      const [onCall, onStream] = [this.#calls.get(name), this.#streams.get(name)]
+      const onCall = this.#calls.get(name)
+      const onStream = this.#streams.get(name)
       if (call === name && onCall) socket.write(encodeFrame({ reply: await onCall(request, context) }, MAX_REPLY_BYTES))
       else if (stream === name && onStream) await onStream(request, { ...context, accept: () => accept(socket) })
       else throw unknownCall(name)

@@ -14,7 +14,8 @@ export function findKeyProblems({ keys = [], dateMs }: StatusFacts): readonly Pr
   return [...Map.groupBy(keys.filter(isNear), ({ userId }) => userId).values()].map((own) => {
     const key = own.reduce((a, b) => (a.notAfterMs <= b.notAfterMs ? a : b))
     const { id, userId, userName, notAfterMs, lastDateMs } = key
-    const [date, hasExpired] = [formatRfc3339(notAfterMs).slice(0, 10), notAfterMs <= dateMs]
+    const date = formatRfc3339(notAfterMs).slice(0, 10)
+    const hasExpired = notAfterMs <= dateMs
     const remedy =
       !hasExpired && lastDateMs > notAfterMs
         ? 'Run "essaim key renew" on the machine that has it'

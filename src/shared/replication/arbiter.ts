@@ -102,7 +102,8 @@ export class Arbiter {
         if (nowMs - atMs <= freshMs) copies.set(nodeId, { ...report, ageMs })
         else heard.delete(nodeId)
       }
-      const [silentForMs, leasedForMs] = [nowMs - owner.atMs, grants.remainingMs(nowMs)]
+      const silentForMs = nowMs - owner.atMs
+      const leasedForMs = grants.remainingMs(nowMs)
       return { id: volume.id, record, owner: owner.report, silentForMs, leasedForMs, copies }
     })
   }

@@ -30,7 +30,8 @@ export function parseSnapshotName(name: string): SnapshotName {
 
 /** Orders names from the oldest to the newest. */
 export function compareSnapshots(first: string, second: string): number {
-  const [left, right] = [parseSnapshotName(first), parseSnapshotName(second)]
+  const left = parseSnapshotName(first)
+  const right = parseSnapshotName(second)
   return left.epoch - right.epoch || left.serial - right.serial
 }
 

@@ -64,7 +64,8 @@ export function describeTakeovers(group: Group, sightings: readonly Sighting[], 
   const worst = (values: readonly number[]): number => (values.includes(-1) ? -1 : Math.max(...values))
   const lostMs = worst(losses.map(([least]) => least))
   const mostLostMs = worst(losses.map(([, most]) => most))
-  const [from, successor] = [nameNode(group, group.ownerId), nameNode(group, to.nodeId)]
+  const from = nameNode(group, group.ownerId)
+  const successor = nameNode(group, to.nodeId)
   const message = `failed over from ${from} to ${successor}: ${formatLoss(from, lostMs, mostLostMs)}`
   return sightings.map(({ record }, index) => ({
     epoch: record.epoch + 1,
@@ -100,7 +101,8 @@ function estimateLoss(
 function formatLoss(owner: string, lostMs: number, mostLostMs: number): string {
   if (mostLostMs === 0) return `nothing is lost, because ${owner} was shut down`
   if (mostLostMs < 0) return 'it is unknown how much is lost'
-  const [seconds, mostSeconds] = [Math.ceil(lostMs / 1_000), Math.ceil(mostLostMs / 1_000)]
+  const seconds = Math.ceil(lostMs / 1_000)
+  const mostSeconds = Math.ceil(mostLostMs / 1_000)
   const ifCutOff = mostSeconds > seconds ? ` (${mostSeconds} s if ${owner} only lost its network)` : ''
   return `up to ${seconds} s of changes may be lost${ifCutOff}`
 }

@@ -207,7 +207,8 @@ export function table<M extends object>(defaults: M, typedRows: readonly Row<NoI
     },
     entries: (object, parent) =>
       rows.flatMap(({ name, stored, codec, rules }) => {
-        const [path, value] = [below(parent, name), valueIn(object, stored)]
+        const path = below(parent, name)
+        const value = valueIn(object, stored)
         return value === undefined ? [] : [{ ...rules, path, value }, ...codec.entries(value, path)]
       }),
   }

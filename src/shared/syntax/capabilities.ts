@@ -39,7 +39,8 @@ export function withCapabilities(
 ): ServiceCapabilities | undefined {
   if (added.length + dropped.length === 0) return undefined
   const reset = normalised('RESET')
-  const [add, drop] = [new Set(added.map(normalised)), new Set(dropped.map(normalised))]
+  const add = new Set(added.map(normalised))
+  const drop = new Set(dropped.map(normalised))
   const oldAdd = new Set(add.delete(reset) ? [] : spec.CapabilityAdd?.map(normalised))
   const oldDrop = new Set(drop.delete(reset) ? [] : spec.CapabilityDrop?.map(normalised))
   const { CapAdd, CapDrop } = capabilities(

@@ -63,7 +63,8 @@ export function findObsolete(names: readonly string[], needed: readonly string[]
   const repositories = new Set(needed.map(repositoryOf))
   const kept = new Set(
     needed.flatMap((reference) => {
-      const [repository, digest = ''] = [repositoryOf(reference), reference.split('@')[1]]
+      const repository = repositoryOf(reference)
+      const digest = reference.split('@')[1] ?? ''
       return [toBuiltTag(repository, digest), `${repository}@${digest}`]
     }),
   )

@@ -84,7 +84,9 @@ export class NodeBuilds {
   }
 
   #start(key: string, order: BuildOrder): Job {
-    const [abort, sockets, log] = [new AbortController(), new Set<Socket>(), [] as string[]]
+    const abort = new AbortController()
+    const sockets = new Set<Socket>()
+    const log = [] as string[]
     const secrets = Object.values(order.secrets).map((data) => Buffer.from(data, 'base64'))
     const output = new RedactedOutput(secrets, (text) => {
       log.push(text)

@@ -70,7 +70,8 @@ export class ManagerPicker {
     const rest = this.#managers.filter((manager) => manager.address !== address)
     for (let at = rest.length - 1; at > 0; at -= 1) {
       const other = this.#random.below(at + 1)
-      const [a, b] = [rest[at], rest[other]]
+      const a = rest[at]
+      const b = rest[other]
       if (a !== undefined && b !== undefined) [rest[at], rest[other]] = [b, a]
     }
     return rest

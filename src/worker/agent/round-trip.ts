@@ -22,7 +22,8 @@ export class RoundTrip {
     this.#samples = [...this.#samples, sampleMs].slice(-SAMPLES)
     if (this.#samples.length < MIN_SAMPLES) return
     const shortest = Math.round(Math.min(...this.#samples))
-    const [low, high] = [Math.min(shortest, this.#estimateMs), Math.max(shortest, this.#estimateMs)]
+    const low = Math.min(shortest, this.#estimateMs)
+    const high = Math.max(shortest, this.#estimateMs)
     if (high > low * NOTABLE_FACTOR) this.#estimateMs = shortest < LAN_MS ? 0 : shortest
   }
 }

@@ -208,7 +208,8 @@ export class AgentStore {
   }
 
   async #flush(): Promise<void> {
-    const [batch, sync] = [this.#queued, this.#mustSync]
+    const batch = this.#queued
+    const sync = this.#mustSync
     this.#queued = new Map()
     this.#mustSync = false
     try {

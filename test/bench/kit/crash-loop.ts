@@ -43,7 +43,8 @@ async function measure(cluster: TestCluster, host: TestHost, product: string, cr
     while (ended < count) await delay(100)
     return [Number(readFileSync(statistics, 'utf8').trim().split(/ +/)[6]) * 512, readSpent(pid).writtenBytes]
   }
-  const [before, after] = [await readAfter(WARM_UP_CRASHES), await readAfter(WARM_UP_CRASHES + crashes)]
+  const before = await readAfter(WARM_UP_CRASHES)
+  const after = await readAfter(WARM_UP_CRASHES + crashes)
   events.kill()
   return after.map((bytes, index) => (((bytes - before[index]!) / crashes) * CRASHES_PER_HOUR) / 1e6)
 }

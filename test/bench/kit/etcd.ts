@@ -119,7 +119,8 @@ export function putNothing(channel: Client): Promise<void> {
  */
 async function leads(channel: Client): Promise<boolean> {
   const reader = protobuf.Reader.create(await call(channel, '/etcdserverpb.Maintenance/Status', new Uint8Array(0)))
-  let [self, leader] = ['', '0']
+  let self = ''
+  let leader = '0'
   while (reader.pos < reader.len) {
     const tag = reader.uint32()
     if (tag === ((1 << 3) | STRING)) self = memberOf(reader.bytes())

@@ -73,8 +73,10 @@ async function countMatches(folder: string, filter: LineFilter): Promise<number>
 }
 
 async function measure<T>(work: () => T | Promise<T>): Promise<Measured & { readonly result: T }> {
-  const [started, before] = [performance.now(), readSpent(process.pid)]
-  const [result, seconds] = [await work(), (performance.now() - started) / 1_000]
+  const started = performance.now()
+  const before = readSpent(process.pid)
+  const result = await work()
+  const seconds = (performance.now() - started) / 1_000
   // A child's time counts once it has been reaped.
   await delay(200)
   return { result, seconds, cpuSeconds: readSpent(process.pid).cpuSeconds - before.cpuSeconds }
@@ -88,7 +90,8 @@ export async function measureLogSearch(bytes = 1e9): Promise<readonly Row[]> {
     const size = `${bytes / 1e9} GB of logs`
     const rows = [row(`disk for ${size}`, files.reduce((sum, file) => sum + statSync(file).size, 0) / 1e6, 'MB')]
     for (const [name, grep] of Object.entries(PATTERNS)) {
-      const [ours, peer] = [[] as Measured[], [] as Measured[]]
+      const ours = [] as Measured[]
+      const peer = [] as Measured[]
       for (let round = 0; round < ROUNDS; round += 1) {
         const own = await measure(() => countMatches(folder, { grep }))
         const other = await measure(

@@ -1,7 +1,9 @@
 /** Draws the rows of a benchmark as SVG. The background is white, so that a plot is readable on a dark page too. */
 import type { Row } from './rows.ts'
 
-const [GOOD, BAD, GREY] = ['#1f6feb', '#cf222e', '#8c959f']
+const GOOD = '#1f6feb'
+const BAD = '#cf222e'
+const GREY = '#8c959f'
 const WIDTH = 900
 
 function text(x: number, y: number, content: string, anchor = 'start'): string {
@@ -22,9 +24,12 @@ function toSvg(height: number, parts: readonly string[]): string {
 /** Draws one bar for each row with a ratio, on a logarithmic axis. A bar to the right means that Essaim is better. */
 export function plotRatios(all: readonly Row[], peer: string): string {
   const rows = all.flatMap(({ name, ratio }) => (ratio ? [{ name, ratio }] : []))
-  const [left, top, step] = [560, 30, 20]
+  const left = 560
+  const top = 30
+  const step = 20
   const logs = [-1, 1, ...rows.map(({ ratio }) => Math.log2(ratio))]
-  const [least, most] = [Math.min(...logs), Math.max(...logs)]
+  const least = Math.min(...logs)
+  const most = Math.max(...logs)
   const toX = (ratio: number): number => left + ((Math.log2(ratio) - least) / (most - least)) * (WIDTH - left - 50)
   const height = top + rows.length * step + 10
   return toSvg(height, [
@@ -56,11 +61,15 @@ export function plotRatios(all: readonly Row[], peer: string): string {
 
 /** Draws one panel for each name, with its values over the size of the cluster. Both axes begin at 0. */
 export function plotGrowth(rows: readonly Row[]): string {
-  const [columns, width, height, top] = [3, WIDTH / 3, 150, 50]
+  const columns = 3
+  const width = WIDTH / 3
+  const height = 150
+  const top = 50
   const series = [...Map.groupBy(rows, ({ name }) => name)]
   const largest = Math.max(...rows.map(({ size }) => size?.share ?? 0))
   const panels = series.flatMap(([name, points], index) => {
-    const [left, bottom] = [(index % columns) * width + 20, top + (Math.floor(index / columns) + 1) * height - 30]
+    const left = (index % columns) * width + 20
+    const bottom = top + (Math.floor(index / columns) + 1) * height - 30
     const highest = Math.max(...points.map(({ value }) => value)) || 1
     const toPoint = ({ value, size }: Pick<Row, 'value' | 'size'>): [number, number] => [
       left + ((size?.share ?? 0) / largest) * (width - 60),

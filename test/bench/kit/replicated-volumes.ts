@@ -142,7 +142,8 @@ export async function measureIdleVolumes(): Promise<readonly Row[]> {
     await manager.docker('service', 'rm', name)
     return percents
   }
-  const [local, copied] = [await measure('local', ''), await measure('copied', `,${replicated()}`)]
+  const local = await measure('local', '')
+  const copied = await measure('copied', `,${replicated()}`)
   return cluster.hosts.map(({ name }, index) =>
     row(
       `${IDLE_VOLUMES} idle replicated volumes, more than local ones, on ${name}`,

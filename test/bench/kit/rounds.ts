@@ -58,7 +58,8 @@ export async function alternate(
 
 export function rowsOf(name: string, { ours, peer }: Rounds): readonly Row[] {
   return (['seconds', 'cpuSeconds'] as const).map((key) => {
-    const [own, other] = [ours.map((each) => each[key]), peer.map((each) => each[key])]
+    const own = ours.map((each) => each[key])
+    const other = peer.map((each) => each[key])
     const label = key === 'seconds' ? name : `${name}: CPU`
     return other.length === 0
       ? row(label, median(own), 's')

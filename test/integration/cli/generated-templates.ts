@@ -8,8 +8,13 @@ const oneOf = (...choices: readonly fc.Arbitrary<string>[]): fc.Arbitrary<string
   fc.oneof({ maxDepth: 2 }, ...choices)
 
 const { nodes } = fc.letrec<Record<'text' | 'number' | 'truth' | 'value' | 'node' | 'nodes', string>>((tie) => {
-  const [text, number, truth, value, body] = [tie('text'), tie('number'), tie('truth'), tie('value'), tie('nodes')]
-  const [open, close] = [pick('{{', '{{ ', '{{- '), pick('}}', ' }}', ' -}}')]
+  const text = tie('text')
+  const number = tie('number')
+  const truth = tie('truth')
+  const value = tie('value')
+  const body = tie('nodes')
+  const open = pick('{{', '{{ ', '{{- ')
+  const close = pick('}}', ' }}', ' -}}')
   return {
     text: oneOf(
       pick('""', '"a"', '"{{ .A }}"', '"a b"', '`"}}`', String.raw`"\t\x41\u00e9\""`, `"<a='&'>"`, '$s'),

@@ -90,9 +90,11 @@ test('a build context has slashes, long names and no ignored file, whatever the 
   const long = `app/${'n'.repeat(120)}/${'m'.repeat(120)}.txt`
   for (const path of ['app/deploy/Dockerfile', 'app/secret.txt', long]) write(path, 'FROM scratch\r\n')
   write('app/.dockerignore', 'secret.txt\r\n')
-  let [query, input] = ['', Buffer.alloc(0)]
+  let query = ''
+  let input = Buffer.alloc(0)
   const { url } = await startManager(async (request, response) => {
-    ;[query, input] = [request.url ?? '', await buffer(request)]
+    query = request.url ?? ''
+    input = await buffer(request)
     response.end()
   })
   const { status, output } = await essaim(`-H ${url} build -f ${join('app', 'deploy', 'Dockerfile')} app`)
@@ -136,7 +138,8 @@ test('a read goes on with another manager, and a change that may have arrived is
 })
 
 test('a command for one machine never reaches another, and no command reaches another cluster', async () => {
-  const [down, other] = [await startManager(dies), await startManager(answersEmpty)]
+  const down = await startManager(dies)
+  const other = await startManager(answersEmpty)
   down.server.close()
   useContext(down.url, [other.url])
   for (const line of ['swarm leave --force', 'volume rm data', 'node demote self', 'exec db ls'])

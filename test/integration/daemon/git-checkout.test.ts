@@ -12,7 +12,8 @@ import { checkOut } from '../../../src/stacks/git/repository.ts'
 import { selfSigned } from '../../kit/pebble.ts'
 
 test("a download stops when it would fill the leader's disk, and attributes do not make files grow", async (t) => {
-  const [root, pem] = [mkdtempSync(join(tmpdir(), 'git-checkout-')), selfSigned('IP:127.0.0.1')]
+  const root = mkdtempSync(join(tmpdir(), 'git-checkout-'))
+  const pem = selfSigned('IP:127.0.0.1')
   writeFileSync(join(root, 'tls.pem'), pem)
   const server = spawn(process.execPath, [join(import.meta.dirname, '../../kit/git-https.ts'), root, '127.0.0.1'])
   t.after(() => {

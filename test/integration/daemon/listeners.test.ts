@@ -28,7 +28,8 @@ function curl(...args: readonly string[]): { readonly status: number; readonly t
 
 describe('unix sockets', () => {
   test('the strict umask for the socket applies to no other file of the process', async (t) => {
-    const [socket, other] = [join(machine.folder, 'masked.sock'), join(machine.folder, 'other')]
+    const socket = join(machine.folder, 'masked.sock')
+    const other = join(machine.folder, 'other')
     const before = process.umask(0o022)
     // This runs at the first moment after the socket is bound, as the start of a container could.
     const meanwhile = (): void => process.nextTick(() => mkdirSync(other))

@@ -16,7 +16,9 @@ import { ManualClock } from '../../kit/manual-clock.ts'
 test('when its disk fills, the log archive takes no new file and deletes those that it has', async (t) => {
   const disk = mkdtempSync(join(tmpdir(), 'log-disk-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=10m', 'disk', disk])
-  const [clock, folder, path] = [new ManualClock(), join(disk, 'archive'), join(disk, 'container.log')]
+  const clock = new ManualClock()
+  const folder = join(disk, 'archive')
+  const path = join(disk, 'container.log')
   const jobs = new LogJobs(join(ROOT, 'dist/log-job.js'))
   const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { folder, maxBytes: 2 ** 30, maxAgeMs: 1e9 })
   t.after(async () => {
@@ -50,7 +52,8 @@ test('the history store and the metrics can be read on a disk without a free byt
     rmdirSync(disk)
   })
   const openHistoryStore = (): HistoryDatabase => new HistoryDatabase(join(disk, 'history'), 1e6)
-  const [before, metrics] = [openHistoryStore(), new MetricsDatabase(disk)]
+  const before = openHistoryStore()
+  const metrics = new MetricsDatabase(disk)
   before.add([{ kind: 'note', subject: 'x', stack: '', user: '', atMs: 1, keepMs: 1, data: 0 }])
   before.close()
   const measurements = [{ ...NODE, amounts: toAmounts({ ms: 10_000 }) }]

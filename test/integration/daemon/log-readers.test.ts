@@ -70,7 +70,8 @@ const openFiles = (): number => readdirSync(`/proc/${daemon.pid}/fd`).length
 const serves = async (): Promise<void> => assert.equal((await daemon.call('GET', '/_ping')).text, 'OK')
 
 test('stalled readers of a long log use bounded memory and do not delay other readers', async () => {
-  const [before, files] = [daemon.residentMiB(), openFiles()]
+  const before = daemon.residentMiB()
+  const files = openFiles()
   const stuck = await Promise.all(
     ['follow=1', 'follow=0', 'tail=900000', 'timestamps=1&details=1', 'since=1'].flatMap((query) =>
       Array.from({ length: 4 }, () =>

@@ -247,7 +247,8 @@ test('--icc=false keeps containers apart, and --allow-direct-routing opens their
 
 test('with --icc=false, a link opens only exposed ports, in one direction, until it is removed', async () => {
   await serve('client', '--link alone:db --expose 80')
-  const [client, server] = [await addressOf('client'), await addressOf('alone')]
+  const client = await addressOf('client')
+  const server = await addressOf('alone')
   const answer = (name: string, target: string): Promise<string> => inside(name, `nc -w 1 ${target} || echo closed`)
   for (const filtered of [0, 1]) {
     sh(`echo ${filtered} > /proc/sys/net/bridge/bridge-nf-call-iptables || true`)

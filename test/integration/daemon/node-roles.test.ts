@@ -20,7 +20,8 @@ let two: TestNode
 
 before(async () => {
   swarm = new TestSwarm({ agents: true })
-  ;[one, two] = [await swarm.add(), await swarm.add()]
+  one = await swarm.add()
+  two = await swarm.add()
   await one.init()
   await two.join(one, (await one.tokens()).worker)
   await isReady(two)
@@ -208,13 +209,15 @@ test('a manager that cannot reach its own advertised address runs tasks anyway',
 })
 
 test('a node uses and reports a changed address, although an encrypted network keeps the old one', LIMIT, async () => {
-  const [device, peer] = ['essaimtest0', WIREGUARD_LINK]
+  const device = 'essaimtest0'
+  const peer = WIREGUARD_LINK
   execFileSync('ip', ['link', 'add', device, 'type', 'veth', 'peer', 'name', peer])
   for (const each of [device, peer]) execFileSync('ip', ['link', 'set', each, 'up'])
   try {
     setAddress(device, '198.18.90.1')
     execFileSync('ip', ['address', 'add', '198.18.90.1/32', 'dev', peer])
-    const [found, given] = [await swarm.add(), await swarm.add()]
+    const found = await swarm.add()
+    const given = await swarm.add()
     const { worker } = await one.tokens()
     await found.joinAt(`${one.address}:2377`, worker, device)
     await given.joinAt(`${one.address}:2377`, worker, '198.18.90.1')

@@ -163,7 +163,8 @@ test("the container's user owns the secrets of its service", async () => {
 })
 
 test("a link of the container's root does not lead docker cp to files of the host's root", async () => {
-  const [shared, inner] = [join(machine.folder, 'linked'), join(machine.folder, 'linked/inner')]
+  const shared = join(machine.folder, 'linked')
+  const inner = join(machine.folder, 'linked/inner')
   mkdirSync(inner, { recursive: true })
   const script = 'mkdir /v/app; chown 33 /v/app; ln -s /v/app /good; ln -s /h /bad; echo ready; exec sleep 1000'
   const id = await create(script, { HostConfig: { Binds: [`${shared}:/h`, `${inner}:/inner`, 'linked:/v'] } })

@@ -155,13 +155,11 @@ test('a container is connected, renamed and disconnected while it runs', async (
       IPAM: { Config: [{ Subnet: '10.213.78.0/24' }] },
     })
   ).json<{ Id: string }>().Id
-  const [server, client] = [
-    await node.create(
-      { Hostname: 'host-of-it', Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'live' } },
-      'before',
-    ),
-    await node.create({ Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'live' } }),
-  ]
+  const server = await node.create(
+    { Hostname: 'host-of-it', Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'live' } },
+    'before',
+  )
+  const client = await node.create({ Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'live' } })
   for (const id of [server, client]) await node.startContainer(id)
   const finds = async (name: string): Promise<boolean> =>
     (await node.exec(client, ['busybox', 'nslookup', name, '127.0.0.11'])).code === 0

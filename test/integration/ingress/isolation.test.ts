@@ -82,7 +82,8 @@ test('a login service of another stack is never asked under its short name', asy
     'routers.prod_app.middlewares': 'm',
     'middlewares.m.forwardauth.address': 'http://sso:8000/status/204',
   }
-  const [app, foreign] = [routed('prod_app', login, { stack: 'prod' }), routed('test_sso', {}, { stack: 'test' })]
+  const app = routed('prod_app', login, { stack: 'prod' })
+  const foreign = routed('test_sso', {}, { stack: 'test' })
   assert.match(await serveBeside(app, foreign), /prod_app: .*no service or container is known as sso/)
   assert.equal(await statusOf('http://prod_app.test/'), 503)
   assert.equal(await serveBeside(app, foreign, routed('prod_sso', {}, { stack: 'prod', labels: {} })), '')

@@ -175,7 +175,9 @@ test('no generated labels of one service change the answers of another, or hold 
     response.writeHead(socket.localAddress === '127.0.0.7' ? 401 : 200, { connection: 'close' }).end(),
   )
   await once(login.listen(9_091, '0.0.0.0'), 'listening')
-  let [round, working, broken] = [0, 0, 0]
+  let round = 0
+  let working = 0
+  let broken = 0
   const names = fc.constantFrom('sso', 'a_sso', 'a_web', 'shop_x_sso', 'z_shared')
   const property = fc.asyncProperty(names, hostileLabels('other.test'), async (name, labels) => {
     const address = `127.0.1.${(round += 1) % 200}`

@@ -32,7 +32,9 @@ function codeOf(error: unknown): string {
 }
 
 async function threeManagers(swarm: TestSwarm): Promise<readonly [TestNode, TestNode, TestNode]> {
-  const [one, two, three] = [await swarm.add(), await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
+  const three = await swarm.add()
   await one.init()
   const { manager } = await one.tokens()
   await two.join(one, manager)
@@ -86,7 +88,8 @@ test(
 
 test('nodes, including the leader, can be promoted and demoted, except the last manager', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, two] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
   await one.init()
   await two.join(one, (await one.tokens()).worker)
   assert.equal(two.swarm.status().state, 'active')
@@ -131,7 +134,9 @@ test('nodes, including the leader, can be promoted and demoted, except the last 
 
 test('joins that must not succeed leave no swarm behind', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, other, joiner] = [await swarm.add(), await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const other = await swarm.add()
+  const joiner = await swarm.add()
   await one.init()
   await other.init()
   const { worker } = await one.tokens()
@@ -154,7 +159,8 @@ test('joins that must not succeed leave no swarm behind', LIMIT, async () => {
 
 test('a rotated token is refused', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, joiner] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const joiner = await swarm.add()
   await one.init()
   const before = await one.cluster()
   await one.control.updateCluster({
@@ -196,7 +202,8 @@ test(
 
 test('a removed node joins again with a token that was not rotated', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, two] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
   await one.init()
   const { worker } = await one.tokens()
   await two.join(one, worker)
@@ -208,7 +215,8 @@ test('a removed node joins again with a token that was not rotated', LIMIT, asyn
 
 test('a demoted manager loses the streams that it has opened before', LIMIT, async (t) => {
   await using swarm = new TestSwarm()
-  const [one, two] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
   await one.init()
   await two.join(one, (await one.tokens()).manager)
   const { manager } = await one.control.getNode({ reference: one.id })
@@ -227,7 +235,8 @@ test('a demoted manager loses the streams that it has opened before', LIMIT, asy
 
 test('a demoted manager is refused on the Raft port until it is promoted again', LIMIT, async (t) => {
   await using swarm = new TestSwarm()
-  const [one, two] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
   const managersAre = (count: number): Promise<unknown> =>
     until(
       `${count} managers vote`,
@@ -334,13 +343,16 @@ test('an autolocked manager waits for its key, and reports it', LIMIT, async () 
 
 test('a worker can leave, a manager needs --force, and no cluster data stays on disk', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, two, three] = [await swarm.add(), await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const two = await swarm.add()
+  const three = await swarm.add()
   await assert.rejects(one.swarm.leave({ force: false }), { code: 'no-swarm' })
   await one.init()
   const { worker, manager } = await one.tokens()
   await two.join(one, manager)
   await three.join(one, worker)
-  const [twoId, threeId] = [two.id, three.id]
+  const twoId = two.id
+  const threeId = three.id
   await three.swarm.leave({ force: false })
   assert.equal(three.swarm.status().state, 'inactive')
   assert.equal(existsSync(path.join(three.dataRoot, 'swarm')), false)

@@ -39,10 +39,12 @@ test('a stalled backup upload does not block other requests', LIMIT, async () =>
 
 test('a manager that is killed in the middle of a restore begins it again', LIMIT, async () => {
   await using swarm = new TestSwarm()
-  const [one, spare] = [await swarm.add(), await swarm.add()]
+  const one = await swarm.add()
+  const spare = await swarm.add()
   await one.init()
   await one.control.createConfig(configOf('kept'))
-  const [backup, tokens] = [await one.backup(KEY), await one.tokens()]
+  const backup = await one.backup(KEY)
+  const tokens = await one.tokens()
   await one.end()
 
   // Interrupt the last step before the log gets its first entries.
@@ -73,7 +75,8 @@ test(
   LIMIT,
   async () => {
     await using swarm = new TestSwarm()
-    const [one, two] = [await swarm.add(), await swarm.add()]
+    const one = await swarm.add()
+    const two = await swarm.add()
     await one.init()
     await two.join(one, (await one.tokens()).manager)
     const { id } = two
@@ -82,7 +85,8 @@ test(
       () => one.status(),
       ({ managerState }) => managerState?.managerCount === 2,
     )
-    const [folder, kept] = [path.join(two.dataRoot, 'swarm'), path.join(two.dataRoot, 'kept')]
+    const folder = path.join(two.dataRoot, 'swarm')
+    const kept = path.join(two.dataRoot, 'kept')
     for (const name of ['state.json', 'certificates'])
       cpSync(path.join(folder, name), path.join(kept, name), { recursive: true })
     await one.setRole(id, NodeRole.WORKER)

@@ -192,7 +192,7 @@ describe('an external CA', () => {
   test('an external CA that does not respond cannot become the new or the only signer', async () => {
     const gone = await CfsslSigner.start('Gone Root')
     const ca = externalCa(gone)
-    const [rootPem] = [gone.rootPem]
+    const rootPem = gone.rootPem
     await gone[Symbol.asyncDispose]()
     const own = await serving(await bootstrapped({}, folder))
     await assert.rejects(own.update({ externalCas: [ca], signingCaCertificatePem: rootPem }), {

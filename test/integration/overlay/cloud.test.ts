@@ -113,7 +113,8 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
     })
 
     it('keeps the overlays working, between the nodes and towards the host', async () => {
-      const [twin, db] = [cloud.lab.caller(cloud.namespace('twin')), cloud.lab.caller(cloud.namespace('db'))]
+      const twin = cloud.lab.caller(cloud.namespace('twin'))
+      const db = cloud.lab.caller(cloud.namespace('db'))
       assert.equal(await twin('tcp 10.0.1.20 80'), `web ${NODE[4]}`)
       assert.equal(await twin('tcp fd00:1::14 80'), `web ${NODE[6]}`)
       assert.equal(await db('tcp 10.0.3.6 80'), 'backup 10.0.3.5')

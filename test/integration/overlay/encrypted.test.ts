@@ -157,7 +157,8 @@ it('an encrypted overlay works between nodes whose advertised address is on no i
     [one, two],
     [two, one],
   ] as const) {
-    const [inside, outside] = [other.address, publicAddress(other)]
+    const inside = other.address
+    const outside = publicAddress(other)
     host.sh(`ip route add ${outside} via ${inside}; nft 'table ip router {
       chain out { type filter hook postrouting priority 400; oifname eth0 ip daddr ${outside} ip daddr set ${inside}; }
       chain in { type filter hook prerouting priority -500; iifname eth0 ip saddr ${inside} ip saddr set ${outside}; }
@@ -178,7 +179,8 @@ it('CVE-2026-92542: the overlay lets no user of a node send VXLAN packets throug
   }
   await program(true)
   const [one, two] = lab.hosts as [Host, Host]
-  const [first, second] = [await task(one, 0), await task(two, 1, [BACKEND])]
+  const first = await task(one, 0)
+  const second = await task(two, 1, [BACKEND])
   const server = await lab.server(second.netnsPath, 'second')
   const run = (user: number, netns: string, script: string, ...args: readonly string[]): Promise<string> =>
     lab

@@ -70,6 +70,7 @@ export async function started(t: TestContext, dataPathAddress: string): Promise<
     const endpoints = ENDPOINTS.filter((each) => each.taskId === taskId).map((each) => ({ ...each, driverOptions: {} }))
     return (await host.plane.createSandbox(sandboxRequest(taskId, [], { endpoints, taskId }))).netnsPath
   }
-  const [web, client] = [await task('web'), await task('client')]
+  const web = await task('web')
+  const client = await task('client')
   return { lab, host, web, client, server: await lab.server(web, 'web') }
 }

@@ -259,7 +259,8 @@ it('the network plane releases addresses and ports although the kernel refuses a
     const { id } = await plane.createNetwork(networkRequest(name, { subnets: [{ subnet: `${address}/24` }] }))
     return { networkId: id, address: address.replace(/0$/, '5'), aliases: [], driverOptions: {}, gatewayPriority }
   }
-  const [first, second] = [await endpointOn('first', '172.30.1.0', 1), await endpointOn('second', '172.30.2.0', 0)]
+  const first = await endpointOn('first', '172.30.1.0', 1)
+  const second = await endpointOn('second', '172.30.2.0', 0)
   const ports = [{ protocol: 'tcp', containerPort: 80, hostAddress: '', hostPort: 8080 }] as const
   const { containerId, netnsPath } = await plane.createSandbox(
     sandboxRequest('old', [], { endpoints: [first, second], ports }),

@@ -58,7 +58,8 @@ for (const [network, prefix, range, gateway] of [
 }
 
 it('the container that fills the connection table loses entries and is throttled, and no other', async () => {
-  const [greedy, modest] = [await container('greedy'), await container('modest')]
+  const greedy = await container('greedy')
+  const modest = await container('modest')
   host.sh('conntrack -F; echo 600 >/proc/sys/net/netfilter/nf_conntrack_udp_timeout')
   await lab.hold(greedy.netnsPath, OUTSIDE, 80)
   spray(modest, `${OUTSIDE}/{1001..1200}`)

@@ -20,7 +20,8 @@ for (const [map, place] of [
   it(`open and new connections survive a moment in which ${map} is empty`, async (t) => {
     const { lab, host, web, client } = await started(t, NODE)
     const [from, address, port] = place === 'client' ? [client, VIP, 80] : [lab.outside, NODE, 8080]
-    const [held, caller] = [await lab.hold(from, address, port), lab.caller(from)]
+    const held = await lab.hold(from, address, port)
+    const caller = lab.caller(from)
     const call = (): Promise<string> => caller(`tcp ${address} ${port}`)
     const answer = await call()
     assert.match(answer, /^web /)

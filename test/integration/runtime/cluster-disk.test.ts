@@ -124,7 +124,8 @@ test('a volume whose renaming was interrupted has its new name', async () => {
 })
 
 test('a discarded copy is deleted if it is incomplete, and retired if it is complete', async () => {
-  const [partial, complete] = [await volumes.cluster.stage(DB, 'first'), await volumes.cluster.stage(DB, 'second')]
+  const partial = await volumes.cluster.stage(DB, 'first')
+  const complete = await volumes.cluster.stage(DB, 'second')
   await volumes.cluster.flush(complete.dataId, { seal: true })
   for (const { dataId } of [partial, complete]) await volumes.cluster.discard(dataId)
   assert.deepEqual([readdirSync(path('@staged')), readdirSync(path('@retired'))], [[], [complete.dataId]])

@@ -165,7 +165,8 @@ for (const [kind, swap] of [
 }
 
 test('GNU tar restores a packed tree', async () => {
-  const [source, copy] = [newFolder('packed'), newFolder('packed-copy')]
+  const source = newFolder('packed')
+  const copy = newFolder('packed-copy')
   const long = 'long'.repeat(40)
   shell(
     `mkdir -p a/${long} empty; head -c 3000001 /dev/urandom > a/large; echo x > a/${long}/x; ln a/${long}/x same

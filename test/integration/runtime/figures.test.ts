@@ -48,7 +48,8 @@ function createCgroup(t: TestContext): string {
 
 test('the memory of a cgroup includes its tmpfs, but no files that it has read, however often', (t) => {
   const cgroup = createCgroup(t)
-  const [onDisk, inMemory] = [temporaryFolder(t, '/var/tmp'), temporaryFolder(t, '/dev/shm')]
+  const onDisk = temporaryFolder(t, '/var/tmp')
+  const inMemory = temporaryFolder(t, '/dev/shm')
   sh(`echo $$ >${cgroups.path('memory', cgroup)!}/cgroup.procs
     dd if=/dev/zero of=${inMemory}/file bs=1M count=16 status=none
     dd if=/dev/zero of=${onDisk}/file bs=1M count=64 conv=fsync status=none
@@ -97,7 +98,8 @@ function assertMib(bytes: number | undefined, mib: number): void {
 }
 
 test(`the I/O of a cgroup counts once, also through a device on another device (seed ${SEED})`, (t) => {
-  const [cgroup, folder] = [createCgroup(t), temporaryFolder(t, '/var/tmp')]
+  const cgroup = createCgroup(t)
+  const folder = temporaryFolder(t, '/var/tmp')
   const device = sh(`truncate -s 64M ${folder}/image; losetup --find --show --direct-io=on ${folder}/image`)
   t.after(() => sh(`losetup --detach ${device}`))
   const before = readMachine()
@@ -105,7 +107,8 @@ test(`the I/O of a cgroup counts once, also through a device on another device (
     echo $$ >${cgroups.path('blkio', cgroup)!}/cgroup.procs
     dd if=/dev/zero of=${device} bs=1M count=${LARGE} oflag=direct status=none
     dd if=${device} of=/dev/null bs=1M count=${SMALL} iflag=direct status=none`)
-  const [counters, after] = [readCounters(cgroups, cgroup, undefined), readMachine()]
+  const counters = readCounters(cgroups, cgroup, undefined)
+  const after = readMachine()
   assertMib(counters?.writtenBytes, LARGE)
   assertMib(counters?.readBytes, SMALL)
   assert.ok(
@@ -129,7 +132,8 @@ test(`the traffic of a container and of the machine is what ip counts, and a bri
   ])
   t.after(() => inside.kill())
   sh(`head -c ${LARGE}M /dev/zero | socat -t 60 - TCP:198.18.9.2:80,retry=300,interval=0.1 >/dev/null`)
-  const [container, machine] = [readCounters(cgroups, cgroup, inside.pid), readMachine()]
+  const container = readCounters(cgroups, cgroup, inside.pid)
+  const machine = readMachine()
   const [{ stats64 }] = JSON.parse(sh('ip -s -j link show eth0')) as [
     { stats64: Record<'rx' | 'tx', { bytes: number }> },
   ]

@@ -185,7 +185,8 @@ test('tar unpacks long names with exactly the characters that were checked', asy
 })
 
 test('links that point outside keep their targets, owners and times, and so do their folders', async () => {
-  const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
+  const from = mkdtempSync(join(root, 'from-'))
+  const to = mkdtempSync(join(root, 'to-'))
   const script = `cd ${from} && mkdir -p a/b && n=0 && for target in / .. ../.. /... a/../b/ ./..a "$(printf '/\\377')"; do
       n=$((n + 1)) && ln -s "$target" $n && ln -s "$target" "a/b/$(printf '\\376')$n"; done &&
     chown -hR 12:34 a && find . -exec touch -h -d 1960-01-01 {} + && tar -cf - .`
@@ -197,7 +198,8 @@ test('links that point outside keep their targets, owners and times, and so do t
 
 for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--format=pax --sparse-version=1.0']) {
   test(`sparse files, long names and odd times are unpacked from an archive of tar ${format}`, async () => {
-    const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
+    const from = mkdtempSync(join(root, 'from-'))
+    const to = mkdtempSync(join(root, 'to-'))
     const script = `cd ${from} && truncate -s 1M empty holes ${'é'.repeat(60)} && echo x >${'n'.repeat(200)} && touch -d 1960-01-01 old &&
       for at in $(seq 40); do echo $at | dd of=holes bs=64K seek=$at conv=notrunc status=none; done &&
       tar --sparse ${format} -cf - .`

@@ -17,7 +17,8 @@ import { openRemoteArchive } from '../../../src/runtime/registry/remote-archive.
 import { eventually } from '../../kit/cluster.ts'
 import { createScratchArea, openStore } from './images-fixture.ts'
 
-const [METADATA, REMOTE] = ['169.254.169.254', '198.18.7.1']
+const METADATA = '169.254.169.254'
+const REMOTE = '198.18.7.1'
 const place = createScratchArea()
 /** The addresses at which the protected servers were contacted. */
 const reached: string[] = []

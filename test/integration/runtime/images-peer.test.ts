@@ -171,8 +171,10 @@ describe('images from another node', () => {
   }
 
   test('a node passes a layer on while it arrives, but only to holders of a ticket for that image', async () => {
-    const [layer, honest] = [largestBlob(), peer(`good:${target}`)]
-    const [hasAsked, mayContinue] = [Promise.withResolvers<undefined>(), Promise.withResolvers<undefined>()]
+    const layer = largestBlob()
+    const honest = peer(`good:${target}`)
+    const hasAsked = Promise.withResolvers<undefined>()
+    const mayContinue = Promise.withResolvers<undefined>()
     const paused: BlobSource = {
       name: 'paused',
       async open(digest, request) {

@@ -15,7 +15,8 @@ type Answer = (response: ServerResponse) => void
 
 const place = createScratchArea()
 after(() => place.leave())
-const [sigstore, made] = [await createSigstore(), new SignedImages()]
+const sigstore = await createSigstore()
+const made = new SignedImages()
 const trustedRoot = join(place.folder, 'trusted_root.json')
 writeFileSync(trustedRoot, json(sigstore.trustedRoot))
 const { images } = await openStore(place, 'store', {}, undefined, trustedRoot)

@@ -18,7 +18,8 @@ const ALL = { types: [], withStatements: true }
 after(() => place.leave())
 
 test('several platforms are loaded and saved, and the name stays with the platform of the machine', async () => {
-  const [first, second] = [await openStore(place, 'first'), await openStore(place, 'second')]
+  const first = await openStore(place, 'first')
+  const second = await openStore(place, 'second')
   const platforms = ['linux', 'linux/s390x']
   await assert.rejects(first.images.load(createReadStream(archive), { platforms: ['linux', 'linux/mips'] }), {
     code: 'no-such-platform',
@@ -65,7 +66,9 @@ test('a pull records the repository and keeps the attestations, which the pull o
 test('attestations survive save and load, and a push keeps the index if the node has all its parts', async () => {
   const name = `${(await startRegistry(place)).host}/passed:1`
   const open = async (folder: string): Promise<ImageService> => (await openStore(place, folder)).images
-  const [first, second, third] = [await open('saving'), await open('loading'), await open('pulling')]
+  const first = await open('saving')
+  const second = await open('loading')
+  const third = await open('pulling')
   const pushed = async (options: { readonly onlyManifest?: boolean }): Promise<string> => {
     await second.push(name, options)
     await third.pull(name, {})

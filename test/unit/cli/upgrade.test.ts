@@ -20,7 +20,8 @@ function undo(before: string, after: string): Promise<unknown> {
 }
 
 test('--undo fails only if a node keeps the new version', async () => {
-  const [lost, ill] = ['w1 has lost its old package, and keeps its version', 'w2 has not become healthy in time']
+  const lost = 'w1 has lost its old package, and keeps its version'
+  const ill = 'w2 has not become healthy in time'
   const statuses = await Promise.all([undo('', ''), undo(ill, ill), undo('', lost), undo(ill, `${ill}; ${lost}`)])
   assert.deepEqual(statuses, [0, 0, 1, 1])
 })

@@ -6,7 +6,8 @@ import { withWaitingLines } from '../../../src/cli/waiting.ts'
 /** Returns what is printed in the first two minutes if the engine answers after `seconds`. */
 async function linesOf(t: TestContext, path: string, seconds: number, isTTY = true): Promise<readonly string[]> {
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  const [lines, answer] = [[] as string[], Promise.withResolvers<string>()]
+  const lines = [] as string[]
+  const answer = Promise.withResolvers<string>()
   const engine = { endpoint: { url: 'tcp://far:2376' }, json: () => answer.promise } as unknown as EngineClient
   const call = withWaitingLines(engine, { isTTY, write: (text) => lines.push(text.trim()) }).json('POST', path)
   for (let second = 0; second < 120; second += 1) {
@@ -30,7 +31,8 @@ test('any other slow call names the engine', async (t) => {
 
 test('a search says that it runs, until its first lines arrive', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  const [lines, first] = [[] as string[], Promise.withResolvers<string>()]
+  const lines = [] as string[]
+  const first = Promise.withResolvers<string>()
   const engine = {
     async *messages() {
       yield* [await first.promise, 'second']

@@ -8,7 +8,8 @@ import { newRaftKey, readRaftKeys, writeRaftKeys } from '../../../src/daemon/man
 import { newUnlockKey } from '../../../src/manager/ca/index.ts'
 
 describe('the keys of the log on disk', () => {
-  const [first, second] = [newUnlockKey(systemRandom), newUnlockKey(systemRandom)]
+  const first = newUnlockKey(systemRandom)
+  const second = newUnlockKey(systemRandom)
   const keys = { current: newRaftKey() }
   let dir = ''
   const text = (): string => readFileSync(path.join(dir, 'raft-keys.json'), 'utf8')

@@ -8,7 +8,8 @@ import { ManualClock } from '../../kit/manual-clock.ts'
 
 test('a loop has rounds only while its node leads, and the end of a term aborts the round', async () => {
   const clock = new ManualClock()
-  let [leaderNodeId, changed] = ['other', (): void => undefined]
+  let leaderNodeId = 'other'
+  let changed = (): void => undefined
   const swarm = {
     status: () => ({ manager: true, managerState: { leaderNodeId } }),
     identity: () => ({ nodeId: 'own' }),

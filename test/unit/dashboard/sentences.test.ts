@@ -53,10 +53,8 @@ test('the lag of a copy is a time if the leader knows it', () => {
 })
 
 test('the backup of a volume has failed only if that volume was not saved', () => {
-  const [volume, images] = [
-    { Name: 'db', Node: 'one' },
-    { Name: '(images)', Node: '', Error: 'no such image' },
-  ]
+  const volume = { Name: 'db', Node: 'one' }
+  const images = { Name: '(images)', Node: '', Error: 'no such image' }
   assert.match(
     formatBackupResult(volume, [images, { ...volume, Error: '' }]),
     /^db is backed up\. Saving the images has failed/,

@@ -269,7 +269,8 @@ describe('managers, composed', () => {
 
   test('managers recover a cluster with more nodes than one transaction may change', async () => {
     const group = new Group()
-    const [lost, restored] = [member(1, 'm1'), member(2, 'm2')]
+    const lost = member(1, 'm1')
+    const restored = member(2, 'm2')
     const seed = await seedOf(lost, await createRoot({ random: systemRandom }, group.clock.wallMs()))
     const disk = group.newDisk()
     const before = group.make(lost, { mode: 'bootstrap' }, { seed }, disk)

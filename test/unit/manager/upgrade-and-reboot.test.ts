@@ -22,7 +22,9 @@ const RUNS = {
   numRuns: Number(process.env['ESSAIM_TEST_RUNS'] ?? 150),
   seed: Number(process.env['ESSAIM_TEST_SEED'] ?? 1),
 }
-const [TICK_MS, TIMEOUT_MS, MAX_TICKS] = [5_000, 60_000, 600]
+const TICK_MS = 5_000
+const TIMEOUT_MS = 60_000
+const MAX_TICKS = 600
 
 class Machine {
   state: UpgradeState = 'none'
@@ -39,7 +41,9 @@ class Machine {
   isBroken: boolean
 
   constructor(id: string, isManager: boolean, isBroken: boolean) {
-    ;[this.id, this.isManager, this.isBroken] = [id, isManager, isBroken]
+    this.id = id
+    this.isManager = isManager
+    this.isBroken = isBroken
   }
 
   get isUp(): boolean {
@@ -56,7 +60,9 @@ class Machine {
   }
 
   cutPower(): void {
-    ;[this.boots, this.awayFor, this.uptimeMs] = [this.boots + 1, 3, 0]
+    this.boots = this.boots + 1
+    this.awayFor = 3
+    this.uptimeMs = 0
     if (this.state === 'preparing') this.state = 'none'
     if (this.state === 'installing' || this.state === 'waiting') this.state = 'undoing'
   }
@@ -139,7 +145,8 @@ class Simulation {
     if (fault === 'late order arrives') this.late.splice(at % this.late.length, 1)[0]?.()
     if (fault === 'election' || !this.leader?.isUp) {
       const up = this.managers.filter(({ isUp }) => isUp)
-      ;[this.leader, this.reports] = [up[at % up.length], []]
+      this.leader = up[at % up.length]
+      this.reports = []
     }
     if (!this.hasMajority) return
     await this.#noteStates()
@@ -163,7 +170,8 @@ class Simulation {
   async #noteStates(): Promise<void> {
     await this.store.update((view) => {
       for (const { id, isUp } of this.machines) {
-        const [stored, state] = [view.get('node', id)!, isUp ? NodeState.READY : NodeState.DOWN]
+        const stored = view.get('node', id)!
+        const state = isUp ? NodeState.READY : NodeState.DOWN
         if (stored.status?.state !== state) view.update('node', { ...stored, status: { ...stored.status!, state } })
       }
     })
@@ -316,7 +324,8 @@ test('the replicas of a service leave a node one after the other', async () => {
     (await factsOf({ services: [web], tasks: tasks ?? [] }))((facts) =>
       facts.evict({ nodeId: 'a', sinceMs: 0, running: {}, faults: [], eviction: { taskIds, global: false } }),
     ).eviction.taskIds.join()
-  const [one, two] = [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'a' })]
+  const one = task(web, 1, { nodeId: 'a' })
+  const two = task(web, 2, { nodeId: 'a' })
   assert.equal(await evict([one, two], []), one.id)
   assert.equal(await evict([one, two], [one.id]), one.id)
   assert.equal(

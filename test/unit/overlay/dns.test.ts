@@ -184,11 +184,9 @@ describe('a name that several claim', () => {
     serving,
   })
   const client = { ...sandbox('client', endpoint('mesh', '10.2.0.3'), endpoint('own', '10.4.0.3')), stack: 'one' }
-  const [one, two, three] = [
-    service('mesh', 'one', '10.2.0.101'),
-    service('mesh', 'two', '10.2.0.102'),
-    service('mesh', 'three', '10.2.0.103'),
-  ]
+  const one = service('mesh', 'one', '10.2.0.101')
+  const two = service('mesh', 'two', '10.2.0.102')
+  const three = service('mesh', 'three', '10.2.0.103')
   const rows: readonly [string, Partial<Cluster>, string][] = [
     ['means the own stack on a shared network', { services: [one, two] }, '10.2.0.101'],
     ['means the own stack on a later network', { services: [two, service('own', 'one', '10.4.0.101')] }, '10.4.0.101'],
@@ -272,7 +270,8 @@ describe('the protocol', () => {
       clock: systemClock(),
       logger: silentLogger,
     })
-    const [udp, datagrams] = [openBoundSocket('udp', '127.0.0.1', 0), openBoundSocket('udp', '127.0.0.1', 0)]
+    const udp = openBoundSocket('udp', '127.0.0.1', 0)
+    const datagrams = openBoundSocket('udp', '127.0.0.1', 0)
     await assert.rejects(dns.attach('c', { udp: udp.fd, tcp: datagrams.fd }))
     dns.close()
   })
@@ -298,7 +297,8 @@ describe('the protocol', () => {
     })
     const clients = await Promise.all(
       [alice, bob].map(async ({ containerId }) => {
-        const [udp, tcp] = [openBoundSocket('udp', '127.0.0.1', 0), openBoundSocket('tcp', '127.0.0.1', 0)]
+        const udp = openBoundSocket('udp', '127.0.0.1', 0)
+        const tcp = openBoundSocket('tcp', '127.0.0.1', 0)
         await dns.attach(containerId, { udp: udp.fd, tcp: tcp.fd })
         const socket = createSocket('udp4')
         return { socket, send: (query: Buffer) => socket.send(query, udp.port, '127.0.0.1') }
@@ -366,7 +366,8 @@ describe('the protocol', () => {
     })
     const ports = await Promise.all(
       [alice, bob].map(async ({ containerId }) => {
-        const [udp, tcp] = [openBoundSocket('udp', '127.0.0.1', 0), openBoundSocket('tcp', '127.0.0.1', 0)]
+        const udp = openBoundSocket('udp', '127.0.0.1', 0)
+        const tcp = openBoundSocket('tcp', '127.0.0.1', 0)
         await dns.attach(containerId, { udp: udp.fd, tcp: tcp.fd })
         return tcp.port
       }),
@@ -402,7 +403,8 @@ describe('the protocol', () => {
       clock: new ManualClock(),
       logger: silentLogger,
     })
-    const [udp, tcp] = [openBoundSocket('udp', '127.0.0.1', 0), openBoundSocket('tcp', '127.0.0.1', 0)]
+    const udp = openBoundSocket('udp', '127.0.0.1', 0)
+    const tcp = openBoundSocket('tcp', '127.0.0.1', 0)
     await dns.attach(alice.containerId, { udp: udp.fd, tcp: tcp.fd })
     const client = connect({ host: '127.0.0.1', port: tcp.port })
     try {

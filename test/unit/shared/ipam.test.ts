@@ -124,7 +124,8 @@ describe('addresses of a subnet', () => {
 
   it('the address pool of a subnet gives freed addresses last, the one freed longest ago first', () => {
     const space = new AddressSpace({ subnet: cidr('10.0.0.0/29'), used: ['10.0.0.1'] })
-    const [first, second] = [space.allocate()!, space.allocate()!]
+    const first = space.allocate()!
+    const second = space.allocate()!
     space.release(second)
     space.release(first)
     const rest = Array.from({ length: 6 }, () => space.allocate())

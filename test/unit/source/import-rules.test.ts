@@ -73,3 +73,14 @@ test('ESLint allows spawn in src, but no other way to run a program', async () =
     assert.deepEqual(await rulesFor(name), ['@typescript-eslint/no-restricted-imports'], name)
   assert.deepEqual(await rulesFor('spawn'), [])
 })
+
+test('ESLint reports several assignments that are packed into one statement', async () => {
+  const isPacked = async (text: string) => {
+    const [result] = await eslint.lintText(text, { filePath: join(ROOT, 'src/runtime/new.ts') })
+    return result?.messages.some(({ ruleId }) => ruleId === 'essaim/one-assignment')
+  }
+  assert.equal(await isPacked('const [a, b] = [1, 2]'), true)
+  assert.equal(await isPacked('const [a, b] = [1, 2] as const'), true)
+  assert.equal(await isPacked('[a, b] = [1, 2]'), true)
+  assert.equal(await isPacked('const [first] = [...names]'), false)
+})

@@ -43,7 +43,8 @@ function write(tree: Tree, folder = newFolder()): string {
 
 function read(folder: string): object {
   const entries = fs.readdirSync(folder).map((name) => {
-    const [path, stats] = [join(folder, name), fs.lstatSync(join(folder, name))]
+    const path = join(folder, name)
+    const stats = fs.lstatSync(join(folder, name))
     const content = stats.isSymbolicLink()
       ? fs.readlinkSync(path)
       : stats.isFile()
@@ -85,7 +86,8 @@ test('a checkout equals the uploaded folder, whatever it held before, and writes
   }))
   const files = newStore().store.of('shop')
   const property = fc.asyncProperty(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
-    const [checkouts, checkout] = [new Checkouts(), newFolder()]
+    const checkouts = new Checkouts()
+    const checkout = newFolder()
     for (const folder of versions.map((version) => write(version))) {
       await checkouts.write(files, (await upload(files, folder)).tree, checkout, NEVER)
       assert.deepEqual(read(checkout), read(folder))
@@ -109,7 +111,8 @@ test('only a changed file and the folders above it travel, and another stack mus
 
 test('a damaged object fails the checkout, and the next upload replaces it', async () => {
   const { store, folder: stored } = newStore()
-  const [files, folder] = [store.of('shop'), write({ a: 'one' })]
+  const files = store.of('shop')
+  const folder = write({ a: 'one' })
   const { tree } = await upload(files, folder)
   fs.writeFileSync(fs.globSync(`${stored}/*/objects/${digestOf('one').slice(7)}`)[0]!, 'two')
   await assert.rejects(new Checkouts().write(files, tree, newFolder(), NEVER), { code: 'object-damaged' })
@@ -118,7 +121,8 @@ test('a damaged object fails the checkout, and the next upload replaces it', asy
 })
 
 test('a file that changes between reading and sending is named', async () => {
-  const [local, folder] = [new LocalTrees(), write({ a: 'one' })]
+  const local = new LocalTrees()
+  const folder = write({ a: 'one' })
   await local.addFolder(folder, ALL)
   fs.writeFileSync(join(folder, 'a'), 'two')
   const sending = sendTree(local, (sent) => sent.toArray().then(() => [digestOf('one')]))
@@ -163,7 +167,8 @@ test('hostile trees are refused', async () => {
 
 test('hostile packs are refused', async () => {
   const files = newStore({ quotaBytes: 1 << 20 }).store.of('shop')
-  const [tree, one] = [digestOf('[]'), digestOf('one')]
+  const tree = digestOf('[]')
+  const one = digestOf('one')
   for (const bad of [
     packOf(`${header(one, 3)}two`),
     packOf(`${header(one, 3)}o`),
@@ -178,7 +183,8 @@ test('hostile packs are refused', async () => {
 })
 
 test('a small pack cannot take much memory, nor make the store write without end', async () => {
-  const [files, tree] = [newStore({ quotaBytes: 2 ** 40, roomBytes: 2 ** 40 }).store.of('shop'), digestOf('[]')]
+  const files = newStore({ quotaBytes: 2 ** 40, roomBytes: 2 ** 40 }).store.of('shop')
+  const tree = digestOf('[]')
   const wide = createZstdCompress({ params: { [constants.ZSTD_c_windowLog]: 27 } })
   wide.write(`${header(tree, 2)}[]`)
   wide.flush(() => wide.end())

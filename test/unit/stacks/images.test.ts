@@ -145,7 +145,8 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
 })
 
 test('an image from a registry is protected where it was pulled, and is copied only to a node that may run it', () => {
-  const [none, it] = [new Set<string>(), new Set(['D'])]
+  const none = new Set<string>()
+  const it = new Set(['D'])
   const manager = { nodeId: 'm1', isManager: true, digests: none, pulled: none, kept: none }
   const worker = { ...manager, nodeId: 'w1', isManager: false, digests: it }
   const plan = (pulled: Set<string>) => planKeepers('web:1@D', [manager, { ...worker, pulled }], ['m1', 'w1'])
@@ -168,7 +169,9 @@ test('a manager that is too busy to answer is still a source, if no other node h
 })
 
 test('a worker that never finishes its fetch does not hold up a release', async () => {
-  const [clock, nodeIds, fetched] = [new SimClock(), ['hung', 'w2'], [] as string[]]
+  const clock = new SimClock()
+  const nodeIds = ['hung', 'w2']
+  const fetched = [] as string[]
   const peers = {
     managers: () => [],
     askEach: async () => nodeIds.map((nodeId) => ({ nodeId, reply: {} })),
@@ -187,7 +190,8 @@ test('a worker that never finishes its fetch does not hold up a release', async 
 })
 
 test('services that share an image ask each node once, and fetch it once for each login', async () => {
-  const [nodeIds, calls] = [['w1', 'w2', 'w3'], [] as string[]]
+  const nodeIds = ['w1', 'w2', 'w3']
+  const calls = [] as string[]
   const peers = {
     managers: () => [],
     askEach: (ask: (nodeId: string) => Promise<unknown>) =>
@@ -219,7 +223,8 @@ test('a log hides a secret, however the output is divided', () => {
   const secret = '{\n  //registry/:_authToken=npm_0123456789\r\n}\n'
   const filler = fc.constantFrom('', 'text', '\n', 'x'.repeat(65_530))
   const property = fc.property(filler, filler, fc.array(fc.integer({ min: 1, max: 40_000 })), (head, tail, sizes) => {
-    let [log, rest] = ['', `${head}${secret}${tail}Bearer npm_0123456789 ${tail}`]
+    let log = ''
+    let rest = `${head}${secret}${tail}Bearer npm_0123456789 ${tail}`
     const output = new RedactedOutput([Buffer.from(secret)], (text) => (log += text))
     for (const size of sizes.flatMap((each) => [each, each % 7])) {
       output.write(rest.slice(0, size))

@@ -163,7 +163,8 @@ test('a sequence counts as programmed when the kernel has its last state', async
 })
 
 test('changes of a large network are merged, unless a task of the node waits for them', async () => {
-  const [plane, clock] = [new FakePlane(), new ManualClock()]
+  const plane = new FakePlane()
+  const clock = new ManualClock()
   const seen: number[] = []
   const driver = new NetworkSync(plane, clock, 0, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }

@@ -89,7 +89,8 @@ export function FieldChanges({ changes }: { readonly changes: readonly FieldChan
     <ul class="history-changes">
       {changes.map(({ Field, Action, Old, New }) => {
         // Only the digests tell two images with the same tag apart.
-        const [before, after] = [Old ?? 'none', New ?? 'none']
+        const before = Old ?? 'none'
+        const after = New ?? 'none'
         const shorten = Field === 'Image' && formatImage(before) !== formatImage(after) ? formatImage : String
         return (
           <li>

@@ -77,7 +77,8 @@ function Content({ text, mark }: TextProps) {
     return value
   }
   take(TIME_KEYS)
-  const [given, message] = [take(LEVEL_KEYS), take(MESSAGE_KEYS)]
+  const given = take(LEVEL_KEYS)
+  const message = take(MESSAGE_KEYS)
   const level = Object.hasOwn(NUMBERED_LEVELS, given) ? (NUMBERED_LEVELS[given] ?? '') : given
   const tone = /^(err|fatal|crit|panic)/i.test(level) ? 'logs-red' : /^warn/i.test(level) ? 'logs-warn' : 'muted'
   return (

@@ -75,7 +75,8 @@ class LogFeed {
         this.#read({ ...(time && { until: time }), tail: PAGE_LINES }, signal),
         time === undefined ? [] : this.#read({ since: time }, signal),
       ])
-      const [hasEarlier, hasLater] = [before.length >= PAGE_LINES, after.length >= PAGE_LINES]
+      const hasEarlier = before.length >= PAGE_LINES
+      const hasLater = after.length >= PAGE_LINES
       this.#change({ lines: [...before, ...after], hasEarlier, hasLater })
     })
   }
@@ -106,7 +107,8 @@ class LogFeed {
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
-    let [pending, isLive] = [[] as LogLineJson[], false]
+    let pending = [] as LogLineJson[]
+    let isLive = false
     const show = (): void => {
       this.#timer = undefined
       this.#append(pending.splice(0))

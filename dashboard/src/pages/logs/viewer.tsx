@@ -255,7 +255,8 @@ function LineList({ page, atMs, search, withService, onEarlier, onLater }: ListP
 
 /** Returns the headings before a line: a new day, and the moment that the user has asked for. */
 function createDividers(before: LogLineJson | undefined, line: LogLineJson, atMs: number | undefined): VNode[] {
-  const [beforeMs, ms] = [Date.parse(before?.Time ?? '') || 0, Date.parse(line.Time)]
+  const beforeMs = Date.parse(before?.Time ?? '') || 0
+  const ms = Date.parse(line.Time)
   const isNewDay = new Date(beforeMs).toDateString() !== new Date(ms).toDateString()
   return [
     ...(isNewDay

@@ -135,7 +135,8 @@ export function NodeTasks({ node }: { readonly node: Node }) {
 
 /** Says whether a drained node may be switched off. It needs a user who sees all stacks. */
 export function DrainProgress({ node }: { readonly node: Node }) {
-  const [tasks, volumes] = [useTasks().data, useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID)]
+  const tasks = useTasks().data
+  const volumes = useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID)
   const forecast = useForecast(node, 'drain').data
   if (tasks === undefined || volumes === undefined || forecast === undefined) return null
   const left = listLiving(tasks, node).length

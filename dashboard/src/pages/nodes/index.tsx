@@ -57,7 +57,8 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
 }
 
 function NodeList() {
-  const [nodes, status] = [useNodes(), useStatus().data]
+  const nodes = useNodes()
+  const status = useStatus().data
   const columns = createColumns(new Map(useUsage().data?.Nodes.map((usage) => [usage.ID, usage])))
   const add = useMay('admin') && (
     <a class="button" href={href('settings', '', { tab: 'nodes' })}>

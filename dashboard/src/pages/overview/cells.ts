@@ -27,7 +27,8 @@ export function toCells({ nodes, services, tasks, problems }: MapFacts): Readonl
   const ofService = Map.groupBy(shown, ({ ServiceID }) => ServiceID)
   const cells = new Map<string, Cell[]>()
   for (const service of services.toSorted((a, b) => compareNames(serviceNameOf(a), serviceNameOf(b)))) {
-    const [name, stack] = [serviceNameOf(service), serviceStackOf(service)]
+    const name = serviceNameOf(service)
+    const stack = serviceStackOf(service)
     const label = name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
     const shade = stacks.indexOf(stack) % SHADES
     const problem = problems.find((each) => affectsService(each, name))?.Kind

@@ -25,7 +25,8 @@ export class Honeycomb extends Component<HoneycombProps> {
   override render({ cells, columns, rows }: HoneycombProps) {
     const tasks = cells.filter((cell) => cell !== undefined)
     const names = formatList([...new Set(tasks.map(({ service }) => service))], 12)
-    const [width, height] = [columns * WIDTH, (0.75 * rows + 0.25) * HEIGHT]
+    const width = columns * WIDTH
+    const height = (0.75 * rows + 0.25) * HEIGHT
     return (
       <svg
         class="comb"

@@ -50,7 +50,10 @@ function formatSummary(nodes: readonly Node[], services: readonly Service[], pro
 }
 
 export function Overview() {
-  const [status, nodes, services, tasks] = [useStatus(), useNodes(), useServices().data, useTasks()]
+  const status = useStatus()
+  const nodes = useNodes()
+  const services = useServices().data
+  const tasks = useTasks()
   const problems = status.data?.Problems ?? NONE
   return (
     <Page title={useHeadline()} summary={nodes.data && services && formatSummary(nodes.data, services, problems)}>

@@ -80,7 +80,8 @@ function AllServices({ services }: { readonly services: readonly Service[] }) {
 
 function ServicePage({ service }: { readonly service: Service }) {
   const [tab] = useParam('tab')
-  const [name, stack] = [serviceNameOf(service), serviceStackOf(service)]
+  const name = serviceNameOf(service)
+  const stack = serviceStackOf(service)
   const problems = useStatus().data?.Problems.filter((problem) => affectsService(problem, name)) ?? []
   const { tone, text } = describeService(service, problems)
   const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}

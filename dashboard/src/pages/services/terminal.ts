@@ -10,7 +10,8 @@ const SHELL = ['sh', '-c', 'command -v bash >/dev/null && exec bash; exec sh']
 const MAX_UNDRAWN_BYTES = 4 * 2 ** 20
 
 function readColours() {
-  const [background, foreground] = [readToken('--sunken'), readToken('--ink')]
+  const background = readToken('--sunken')
+  const foreground = readToken('--ink')
   return { background, foreground, cursor: foreground, selectionBackground: readToken('--line-strong') }
 }
 

@@ -30,7 +30,8 @@ const COLUMNS: readonly Column<UserKey>[] = [
 
 export function Keys() {
   const keys = useLive<readonly UserKey[]>('/keys')
-  const [[action], [target]] = [useParam('action'), useParam('target')]
+  const [action] = useParam('action')
+  const [target] = useParam('target')
   const [link, setLink] = useState<KeyLink>()
   const chosen = action === 'revoke' ? keys.data?.find(({ ID }) => ID === target) : undefined
   const actions = (

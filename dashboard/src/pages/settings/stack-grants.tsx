@@ -47,7 +47,8 @@ export function StackGrants() {
   const all = useLive<readonly UserJson[]>(isAdmin ? '/users?stacks=1' : undefined).data
   const own = useLive<OwnUser>('/whoami', { everyMs: 60_000 }).data?.StackGrants
   const rows = (isAdmin ? all : own) ?? []
-  const [[action], [target]] = [useParam('action'), useParam('target')]
+  const [action] = useParam('action')
+  const [target] = useParam('target')
   if (!isAdmin && rows.length === 0) return null
   const add = (
     <ActionButton action="grant" role="admin">
@@ -73,7 +74,8 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
     Ports: Ports.join(', '),
   })
   const changes = (['Domains', 'Ports'] as const).map((name) => {
-    const [old, wanted] = [before[name], parseWords(form[name])]
+    const old = before[name]
+    const wanted = parseWords(form[name])
     return {
       name,
       added: wanted.filter((each) => !old.includes(each)),

@@ -76,7 +76,8 @@ function OwnUser() {
 }
 
 function AllUsers() {
-  const [hasApi, dashboard] = [useLive<ApiStatus>('/api').data?.Enabled, useLive<DashboardStatus>('/dashboard').data]
+  const hasApi = useLive<ApiStatus>('/api').data?.Enabled
+  const dashboard = useLive<DashboardStatus>('/dashboard').data
   const isOn = dashboard && (hasApi || dashboard.URL !== '')
   const users = useLive<readonly UserJson[]>('/users')
   const [action] = useParam('action')

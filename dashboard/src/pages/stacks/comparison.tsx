@@ -7,9 +7,11 @@ import { useContent } from './data.ts'
 
 function compare(from: ReleaseContent, to: ReleaseContent): ReleaseChange[] {
   const byName = ({ Specs }: ReleaseContent) => new Map(Specs.map((spec) => [String(spec['Name']), spec]))
-  const [before, after] = [byName(from), byName(to)]
+  const before = byName(from)
+  const after = byName(to)
   return [...new Set([...after.keys(), ...before.keys()])].flatMap((Name): ReleaseChange[] => {
-    const [old, next] = [before.get(Name), after.get(Name)]
+    const old = before.get(Name)
+    const next = after.get(Name)
     if (old === undefined || next === undefined) return [{ Action: old ? 'remove' : 'create', Kind: 'service', Name }]
     const Fields = compareSpecs(old, next, new Map()).map(({ field, before, after }) => ({
       Field: field,
@@ -21,7 +23,8 @@ function compare(from: ReleaseContent, to: ReleaseContent): ReleaseChange[] {
 }
 
 export function Comparison({ from, to }: { readonly from: Release; readonly to: Release }) {
-  const [before, after] = [useContent(from), useContent(to)]
+  const before = useContent(from)
+  const after = useContent(to)
   const show = (old: ReleaseContent, next: ReleaseContent) => {
     const changes = compare(old, next)
     return changes.length === 0 ? <p class="muted">Both have the same services.</p> : <Changes changes={changes} />

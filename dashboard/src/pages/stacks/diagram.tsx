@@ -25,7 +25,8 @@ export function Diagram({ graph }: { readonly graph: Graph }) {
   const height = 1 + Math.max(...rows.flatMap((each) => [...each.values()]))
   const toCurves = (column: number, { key, next }: Part) =>
     next.map((target) => {
-      const [from, to] = [(rows[column]?.get(key) ?? 0) + 0.5, (rows[column + 1]?.get(target) ?? 0) + 0.5]
+      const from = (rows[column]?.get(key) ?? 0) + 0.5
+      const to = (rows[column + 1]?.get(target) ?? 0) + 0.5
       return <path d={`M0 ${from}C.5 ${from} .5 ${to} 1 ${to}`} />
     })
   return (

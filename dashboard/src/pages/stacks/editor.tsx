@@ -43,7 +43,9 @@ interface EditorProps {
 }
 
 export function Editor({ text, mistake, onChange }: EditorProps) {
-  const [host, view, notify] = [useRef<HTMLDivElement>(null), useRef<EditorView>(null), useRef(onChange)]
+  const host = useRef<HTMLDivElement>(null)
+  const view = useRef<EditorView>(null)
+  const notify = useRef(onChange)
   notify.current = onChange
   useLayoutEffect(() => {
     // In a shadow root, CodeMirror sets its styles without a <style>, which the Content-Security-Policy would block.

@@ -47,7 +47,8 @@ export class ClientFiles implements ContextSource {
   }
 
   async dockerfile(scratch: string, signal: AbortSignal): Promise<string> {
-    const [definition, list] = [join(scratch, 'definition'), join(scratch, 'list')]
+    const definition = join(scratch, 'definition')
+    const list = join(scratch, 'list')
     await mkdir(definition)
     const name = this.#filename
     await this.#trace.within(`[internal] load build definition from ${basename(name)}`, async (status) => {

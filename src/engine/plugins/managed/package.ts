@@ -50,7 +50,8 @@ const layerFolder = (folder: string, index: number): string => join(folder, `lay
 export function rootOf(folder: string, { layers }: Package): string {
   const [upper = '', ...lower] = layers.map((_, index) => layerFolder(folder, index)).reverse()
   if (lower.length === 0) return upper
-  const [root, work] = [join(folder, 'root'), join(folder, 'work')]
+  const root = join(folder, 'root')
+  const work = join(folder, 'work')
   for (const path of [root, work]) mkdirSync(path, { recursive: true })
   if (!isMountPoint(root))
     mount('overlay', root, 'overlay', 0, `lowerdir=${lower.join(':')},upperdir=${upper},workdir=${work}`)

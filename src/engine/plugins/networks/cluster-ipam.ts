@@ -36,7 +36,8 @@ async function call(plugin: PluginAddress, query: IpamQuery): Promise<Partial<Ip
     case Method.REQUEST_POOL:
       return await requestPool(plugin, query)
     case Method.REQUEST_ADDRESS: {
-      const [body, reply] = [{ PoolID, Address, Options }, object({ Address: required(ADDRESS) })]
+      const body = { PoolID, Address, Options }
+      const reply = object({ Address: required(ADDRESS) })
       return { address: (await callPlugin(plugin, { method: 'IpamDriver.RequestAddress', body, reply })).Address }
     }
     case Method.RELEASE_ADDRESS:

@@ -71,7 +71,8 @@ export class CertificateFiles {
    * failed half-way, and `PREVIOUS_KEY_FILE` has the only matching key.
    */
   async #keepPreviousKey(unlockKey: string | undefined): Promise<void> {
-    const [key, certificate] = [this.#read(KEY_FILE), this.#read(CERTIFICATE_FILE)]
+    const key = this.#read(KEY_FILE)
+    const certificate = this.#read(CERTIFICATE_FILE)
     if (key === undefined || certificate === undefined) return
     try {
       if (!isKeyOf(certificate, openKey(key, unlockKey))) return

@@ -61,7 +61,8 @@ export function validateServiceSpec(
 }
 
 function validateMemory({ limits, reservations, swapBytes }: ResourceRequirements): void {
-  const [limit, reserved] = [limits?.memoryBytes ?? 0, reservations?.memoryBytes ?? 0]
+  const limit = limits?.memoryBytes ?? 0
+  const reserved = reservations?.memoryBytes ?? 0
   if (limit !== 0 && reserved > limit) {
     throw badField(
       'TaskTemplate.Resources.Reservations.MemoryBytes',

@@ -118,7 +118,8 @@ export class WriteQueue {
         this.#components.logger.warn({ nodeId }, 'dropping a report that is too large for the store')
         return
       }
-      const [statusCut, nodeCut] = [Math.floor(statuses.length / 2), Math.ceil(nodes.length / 2)]
+      const statusCut = Math.floor(statuses.length / 2)
+      const nodeCut = Math.ceil(nodes.length / 2)
       await this.#commitInParts(statuses.slice(0, statusCut), nodes.slice(0, nodeCut))
       await this.#commitInParts(statuses.slice(statusCut), nodes.slice(nodeCut))
     }

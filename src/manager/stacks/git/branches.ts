@@ -22,7 +22,8 @@ export const isWaiting = ({ stack, head, commit }: GitBranch): boolean => stack 
 
 /** Gives free places to the branches that wait, and stores the source if it has changed. */
 export function writeSource(view: WriteView, source: GitSource): void {
-  const [stored, next] = [view.get('gitSource', source.id), withPreviews(view, source)]
+  const stored = view.get('gitSource', source.id)
+  const next = withPreviews(view, source)
   writeAccounts(view, next)
   if (next.url === '' && next.branches.length === 0) view.remove('gitSource', source.id)
   else if (!isDeepStrictEqual(stored, next)) view[stored ? 'update' : 'create']('gitSource', next)
@@ -146,7 +147,8 @@ export function recordRelease(
 }
 
 function withPort(view: ReadView, text: string): string {
-  const [url, http] = [URL.parse(text), view.cluster()?.http]
+  const url = URL.parse(text)
+  const http = view.cluster()?.http
   if (url === null || http === undefined) return text
   url.port = String(url.protocol === 'https:' ? http.httpsPort : http.httpPort)
   return url.origin

@@ -14,7 +14,8 @@ const toStrings = (...values: readonly (string | Buffer)[]): Buffer =>
 
 export function createDeployKey(comment: string): { readonly privateKey: string; readonly publicKey: string } {
   const { d = '', x = '' } = generateKeyPairSync('ed25519').privateKey.export({ format: 'jwk' })
-  const [seed, point] = [Buffer.from(d, 'base64url'), Buffer.from(x, 'base64url')]
+  const seed = Buffer.from(d, 'base64url')
+  const point = Buffer.from(x, 'base64url')
   const publicKey = toStrings(TYPE, point)
   // It starts with two equal numbers, by which a reader checks a password, and is padded to a multiple of 8 bytes.
   const secret = Buffer.concat([Buffer.alloc(8), toStrings(TYPE, point, Buffer.concat([seed, point]), '')])

@@ -80,7 +80,8 @@ function findDrift(view: ReadView, { id, branches }: GitSource): readonly string
   }
   const left = new Map(contentOf(view, release).services.map((entry) => [entry.name, specLeftBy(release, entry)]))
   return [...new Set([...left.keys(), ...current.keys()])].sort().filter((name) => {
-    const [service, spec] = [current.get(name), left.get(name)]
+    const service = current.get(name)
+    const spec = left.get(name)
     if (service?.spec === undefined || spec === undefined) return service?.spec !== spec && !runsOnce(service?.spec)
     const image = containerOf(service.imageUpdate ? service.spec : spec)?.image ?? ''
     return !isSameVersion(withContainer(spec, { image }), service.spec) || replicasOf(spec) !== replicasOf(service.spec)

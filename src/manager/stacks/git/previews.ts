@@ -17,7 +17,8 @@ const REMOVALS_AT_ONCE = 25
 
 /** Gives each preview its account, and tells the stack's account of them, so that the stack's users see them. */
 export function writeAccounts(view: WriteView, { id, previews, branches }: GitSource): void {
-  const [stored, own] = [view.get('user', stackAccountId(id)), findDeployer(view, stackAccountId(id))?.spec]
+  const stored = view.get('user', stackAccountId(id))
+  const own = findDeployer(view, stackAccountId(id))?.spec
   const stacks = branches.filter(({ stack }) => stack !== id && stack !== '')
   const names = Object.fromEntries(stacks.map(({ stack }) => [stack, id]))
   if (!isDeepStrictEqual({ ...stored?.previews }, names)) putStackAccount(view, id, own, names)

@@ -127,7 +127,8 @@ function judgeLimits({ view, user }: Rights, stack: string): void {
   const account = findDeployer(view, stackAccountId(stack))
   if (user === undefined || account === undefined) return
   const own = inStack(view, user, stack)
-  const [ofUser, ofStack] = [limitsOf(own), limitsOf(account)]
+  const ofUser = limitsOf(own)
+  const ofStack = limitsOf(account)
   const isLower = (Object.keys(ofUser) as (keyof typeof ofUser)[]).some((key) => ofUser[key] < ofStack[key])
   if (!isLower && (own.spec?.workersOnly !== true || account.spec?.workersOnly === true)) return
   const advice = `an admin can connect it, or give the stack the user's limits with "essaim stack grant ${stack}"`

@@ -47,7 +47,8 @@ function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
  */
 function findKnown(wish: Wish, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
   const { view, stack, deployerId } = wish
-  const [ofAdmin, ofDeployer] = [computeKey(spec, false), computeKey(spec, true)]
+  const ofAdmin = computeKey(spec, false)
+  const ofDeployer = computeKey(spec, true)
   const isBuilt = ({ image }: ImageBuild): boolean => image !== ''
   const isSame = (build: ImageBuild): boolean =>
     isBuilt(build) &&

@@ -146,9 +146,11 @@ function mayStart(run: Run, { name, needs }: ReleaseStep): boolean | ReleaseVerd
 }
 
 function write(run: Run, step: ReleaseStep): Result {
-  const [{ name }, isFree] = [step, mayStart(run, step)]
+  const { name } = step
+  const isFree = mayStart(run, step)
   if (isFree !== true) return isFree || undefined
-  const [{ spec, ...entry }, current] = [run.entryOf(name), run.serviceOf(name)]
+  const { spec, ...entry } = run.entryOf(name)
+  const current = run.serviceOf(name)
   // A migration must not run twice at the same time, so its earlier run has to end first.
   if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, name)) return undefined
   return attempt(step, () => {
@@ -193,7 +195,9 @@ function checkNeed(run: Run, { service: name, condition }: ReleaseDependency): '
 function followJob(run: Run, step: ReleaseStep): Result {
   const service = run.serviceOf(step.name)
   if (hasEnded(step) || service === undefined) return undefined
-  const [observation, entry, all] = [observe(run.view, service), run.entryOf(step.name), run.content.services]
+  const observation = observe(run.view, service)
+  const entry = run.entryOf(step.name)
+  const all = run.content.services
   const crashes = service.spec?.task?.restart?.maxAttempts ? Infinity : JOB_ATTEMPTS
   const failure = judgeStart(run, step, observation, crashes)
   if (isSettled(observation)) run.end(step)

@@ -27,7 +27,8 @@ export function planTakeovers(draft: Draft, { services, networks }: WantedStack)
   takeFromServices(draft, services)
   const { view, stack } = draft.writer
   for (const { id, spec } of networks.flatMap((each) => view.byName('network', nameOf({ spec: each })))) {
-    const [Name, owner] = [nameOf({ spec }), ownerOf(spec?.annotations?.labels)]
+    const Name = nameOf({ spec })
+    const owner = ownerOf(spec?.annotations?.labels)
     if (!stack.startsWith(`${owner}_`) || !hasDeployers(view, owner)) continue
     // Its tasks know it by its id, so they keep running.
     const name = `${owner}_${id}`
@@ -53,7 +54,8 @@ function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void
         (each.mode !== PublishMode.HOST || mode !== PublishMode.HOST),
     )
   for (const { id, spec } of [...view.list('service')]) {
-    const [Name, owner] = [nameOf({ spec }), ownerOf(spec?.annotations?.labels)]
+    const Name = nameOf({ spec })
+    const owner = ownerOf(spec?.annotations?.labels)
     const hasName = wanted.some(({ name }) => name === Name)
     const lost = new Set(spec?.endpoint?.ports.filter(isWanted).map(({ publishedPort }) => publishedPort))
     if (!isOfDeployer(spec) || owner === stack || !(hasName || lost.size > 0)) continue

@@ -146,7 +146,8 @@ const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && 
 
 /** Returns true if it has changed a service. */
 function undo(run: Run, step: ReleaseStep, isLate: boolean): boolean {
-  const [entry, service] = [run.entryOf(step.name), run.serviceOf(step.name)]
+  const entry = run.entryOf(step.name)
+  const service = run.serviceOf(step.name)
   if (stopJob(run.view, service)) return true
   // The new server may have started since the release began to go back.
   const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)

@@ -108,7 +108,8 @@ function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, ca
 }
 
 function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallContext): Release {
-  const [release, { user, deploys }] = [findRelease(view, selector, call), rightsOf(view, selector, call)]
+  const release = findRelease(view, selector, call)
+  const { user, deploys } = rightsOf(view, selector, call)
   if (user === undefined || deploys) return release
   throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
 }

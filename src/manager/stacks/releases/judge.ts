@@ -51,7 +51,8 @@ export function findInterference(run: Run): ReleaseVerdict | undefined {
     const { name, preStartOf } = entry
     if (isMissing(run, entry))
       return { name: '', error: `${name} was removed during the release`, taskId: '', cancelled: true }
-    const [step, service] = [findChange(run, name), run.serviceOf(name)]
+    const step = findChange(run, name)
+    const service = run.serviceOf(name)
     if (step === undefined || preStartOf !== '' || isSameVersion(expectedSpec(run, entry), service?.spec)) continue
     const failure = service && findRollbackCause(run, step, service)
     if (failure !== undefined) return { ...failure, name }

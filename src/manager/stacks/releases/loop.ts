@@ -97,7 +97,8 @@ export class ReleaseLoop extends RoundLoop {
   }
 
   #onService({ type, object, previous }: Change<'service'>): void {
-    const [stack, before] = [stackOfSpec(object.spec), stackOfSpec((previous ?? object).spec)]
+    const stack = stackOfSpec(object.spec)
+    const before = stackOfSpec((previous ?? object).spec)
     if (type === 'update' && previous?.specVersion === object.specVersion && !this.#active.has(stack)) return
     this.#services.get(before)?.delete(object.id)
     if (this.#services.get(before)?.size === 0) this.#services.delete(before)
@@ -175,7 +176,8 @@ export class ReleaseLoop extends RoundLoop {
   }
 
   #step(view: WriteView, stack: string): void {
-    const [context, releases] = [this.#contextOf(view), listReleases(view, stack)]
+    const context = this.#contextOf(view)
+    const releases = listReleases(view, stack)
     const [newest] = releases
     if (newest !== undefined && isCarriedOut(newest)) {
       const run = new Run(context, newest)

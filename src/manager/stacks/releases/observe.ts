@@ -188,7 +188,8 @@ const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
   )
 
 export function describeCrash(service: Service, task: Task): Failure {
-  const [name, state] = [nameOf(service), stateOf(task)]
+  const name = nameOf(service)
+  const state = stateOf(task)
   const reason = shorten(formatTaskError(task.status?.error ?? ''), MAX_ERROR_LENGTH)
   if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
   const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`

@@ -176,7 +176,8 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
     const needed = listNeededFiles(view, stack, kind)
     for (const file of view.list(kind)) {
       if (stackOfSpec(file.spec) !== stack || chosen.has(file.id)) continue
-      const [Name, isOldVersion] = [nameOf(file), files[kind].has(baseNameOf(file))]
+      const Name = nameOf(file)
+      const isOldVersion = files[kind].has(baseNameOf(file))
       if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
       else if (!needed.has(file.id)) {
         draft.obsolete.push({ kind, id: file.id })

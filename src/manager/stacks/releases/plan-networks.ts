@@ -117,6 +117,7 @@ function listIpamDifferences({ ipam: wanted }: NetworkSpec, { ipam, spec }: Netw
 /** The cluster stores a subnet without host bits, and IPv6 addresses in their shortest form. */
 function isSameSubnet(stored: string, written: string): boolean {
   if (!ipaddr.isValidCIDR(stored) || !ipaddr.isValidCIDR(written)) return false
-  const [[base, length], [address, wantedLength]] = [ipaddr.parseCIDR(stored), ipaddr.parseCIDR(written)]
+  const [base, length] = ipaddr.parseCIDR(stored)
+  const [address, wantedLength] = ipaddr.parseCIDR(written)
   return base.kind() === address.kind() && length === wantedLength && address.match(base, length)
 }

@@ -285,7 +285,8 @@ function describeEffect(view: ReadView, current: Service, next: Service) {
     replacesTasks,
     startsTasks,
   })
-  const [before, wanted] = [current.spec?.task, next.spec?.task]
+  const before = current.spec?.task
+  const wanted = next.spec?.task
   const isOther =
     !isSameTask(before && { ...before, placement: wanted?.placement }, wanted) ||
     !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)

@@ -68,7 +68,8 @@ function compareServices(
   const entries = new Map((newest ? contentOf(view, newest).services : []).map((entry) => [entry.name, entry]))
   const current = new Map(services.map((service) => [nameOf(service), service]))
   return [...new Set([...entries.keys(), ...current.keys()])].sort().map((name) => {
-    const [known, service] = [entries.get(name), current.get(name)]
+    const known = entries.get(name)
+    const service = current.get(name)
     const left = newest && known && specLeftBy(newest, known)
     // The job of a `pre_start` outlives its release if its node is down. That is no change of the stack.
     return { name, known, left, service, isChanged: !known?.preStartOf && !isSameVersion(left, service?.spec) }
@@ -98,7 +99,8 @@ function toEntry(
   if (known !== undefined && !isChanged) return { ...known, spec, before }
   // A stored spec does not tell whether the user has written a default, so an update's settings are taken as they are.
   const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
-  const [hasOrder, hasRollbackOrder] = [spec?.update !== undefined, spec?.rollback !== undefined]
+  const hasOrder = spec?.update !== undefined
+  const hasRollbackOrder = spec?.rollback !== undefined
   return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec, before }
 }
 

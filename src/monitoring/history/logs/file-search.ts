@@ -138,7 +138,8 @@ class FileReader {
   /** Returns the lines of one task's files, which are sorted by time. Returns undefined if none is in the search's time. */
   toSource(files: readonly LogFile[]): LineSource<StoredLine> | undefined {
     const covered = files.filter((file) => this.#covers(firstMsOf(file), file.lastMs))
-    const [first, last] = [covered[0], covered.at(-1)]
+    const first = covered[0]
+    const last = covered.at(-1)
     if (first === undefined || last === undefined) return undefined
     // The first line may have begun in earlier files.
     let start = files.indexOf(first)

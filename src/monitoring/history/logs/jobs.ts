@@ -61,11 +61,14 @@ export class LogJobs {
 
 /** Yields the value on each line. It does not check their type. @throws for invalid JSON, and for too long a line */
 export async function* readJsonLines<T>(stream: AsyncIterable<Buffer>): AsyncGenerator<T, undefined> {
-  let [parts, bytes] = [[] as Buffer[], 0]
+  let parts = [] as Buffer[]
+  let bytes = 0
   for await (let chunk of stream) {
     for (let end = chunk.indexOf(NEWLINE); end >= 0; end = chunk.indexOf(NEWLINE)) {
       yield JSON.parse(Buffer.concat([...parts, chunk.subarray(0, end)]).toString()) as T
-      ;[parts, bytes, chunk] = [[], 0, chunk.subarray(end + 1)]
+      parts = []
+      bytes = 0
+      chunk = chunk.subarray(end + 1)
     }
     parts.push(chunk)
     bytes += chunk.length

@@ -31,13 +31,16 @@ export interface LogSegment {
 }
 
 export function formatFolderName({ id, name, stack }: StoredService): string {
-  const [service, owner] = [[id, name].map(encodeURIComponent).join('+'), encodeURIComponent(stack)]
+  const service = [id, name].map(encodeURIComponent).join('+')
+  const owner = encodeURIComponent(stack)
   return `${service}+${owner.length > MAX_STACK_LENGTH ? '' : owner}`
 }
 
 function parseFolderName(folder: string): StoredService | undefined {
   const fields = new URLSearchParams(folder.replace(/^([^+]+)\+([^+]*)\+/, 'id=$1&name=$2&stack='))
-  const [id, name, stack] = [fields.get('id'), fields.get('name'), fields.get('stack')]
+  const id = fields.get('id')
+  const name = fields.get('name')
+  const stack = fields.get('stack')
   return id === null || name === null || stack === null ? undefined : { id, name, stack }
 }
 

@@ -33,7 +33,8 @@ export async function* mergeByTime<T extends Line>(
     sources.map(({ startsAt, batches }, rank) => ({ rank, batches, time: startsAt, lines: [], index: 0 })),
     (a, b) => (a.time === b.time ? a.rank - b.rank : a.time < b.time ? -1 : 1) * (newestFirst ? -1 : 1),
   )
-  let [merged, characters] = [[] as T[], 0]
+  let merged = [] as T[]
+  let characters = 0
   for (let cursor = cursors.pop(); cursor !== undefined; cursor = cursors.pop()) {
     const line = cursor.lines[cursor.index++]
     if (line !== undefined) {
@@ -43,12 +44,14 @@ export async function* mergeByTime<T extends Line>(
     const isUsedUp = cursor.index >= cursor.lines.length
     if (merged.length > 0 && (isUsedUp || merged.length >= BATCH_LINES || characters >= BATCH_CHARACTERS)) {
       yield merged
-      ;[merged, characters] = [[], 0]
+      merged = []
+      characters = 0
     }
     if (isUsedUp) {
       const next = await cursor.batches.next()
       if (next.done === true) continue
-      ;[cursor.lines, cursor.index] = [next.value, 0]
+      cursor.lines = next.value
+      cursor.index = 0
     }
     cursor.time = cursor.lines[cursor.index]?.Time ?? cursor.time
     cursors.push(cursor)

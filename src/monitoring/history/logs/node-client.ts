@@ -96,7 +96,8 @@ export function searchNode(
 async function* readReports(socket: Socket, clock: Clock): AsyncGenerator<JobReport> {
   const expectReport = () =>
     clock.after(SILENCE_MS, () => socket.destroy(new Error(`the node has not answered for ${SILENCE_MS / 1_000} s`)))
-  let [timer, empty] = [expectReport(), 0]
+  let timer = expectReport()
+  let empty = 0
   try {
     for await (const report of readJsonLines<JobReport>(socket)) {
       timer.clear()

@@ -50,7 +50,8 @@ export function createFilterTest(pattern: string): (filter: Uint8Array) => boole
 export function listRequiredTexts(pattern: string): readonly (readonly string[])[] {
   if (LONG_ESCAPE.test(pattern)) return [[]]
   const alternatives: string[][] = [[]]
-  let [text, depth] = ['', 0]
+  let text = ''
+  let depth = 0
   for (const token of [...(pattern.match(TOKEN) ?? []), '$']) {
     const isRepetition = REPETITION.test(token)
     if (depth === 0 && token !== '|' && !isRepetition && LITERAL.test(token)) {

@@ -50,10 +50,8 @@ const toUsed = (measurements: readonly Measurement[], restarts: readonly unknown
 export function toCurrentUsage(view: ClusterView, withTasks: boolean): CurrentUsage {
   const nodes = view.nodes.map((node) => ({ ...node, latest: toLatest(node.report) }))
   const restarts = nodes.flatMap(({ report }) => report?.restarts ?? [])
-  const [restartsOfService, restartsOfSlot] = [
-    Map.groupBy(restarts, ({ serviceId }) => serviceId),
-    Map.groupBy(restarts, ({ name }) => name),
-  ]
+  const restartsOfService = Map.groupBy(restarts, ({ serviceId }) => serviceId)
+  const restartsOfSlot = Map.groupBy(restarts, ({ name }) => name)
   const byService = Map.groupBy(
     nodes.flatMap(({ latest }) => latest),
     ({ serviceId }) => serviceId,

@@ -102,12 +102,11 @@ export class MetricsDatabase {
 
 /** Closing the file rolls a failed transaction back. */
 function write(db: DatabaseSync, tier: Tier, samples: readonly Sample[]): void {
-  const [addNode, addStep] = [db.prepare(ADD_NODE), db.prepare(ADD_STEP)]
-  const [renewSeries, addSeries, addAmounts] = [
-    db.prepare(RENEW_SERIES),
-    db.prepare(ADD_SERIES),
-    db.prepare(ADD_AMOUNTS),
-  ]
+  const addNode = db.prepare(ADD_NODE)
+  const addStep = db.prepare(ADD_STEP)
+  const renewSeries = db.prepare(RENEW_SERIES)
+  const addSeries = db.prepare(ADD_SERIES)
+  const addAmounts = db.prepare(ADD_AMOUNTS)
   db.exec('BEGIN')
   for (const { nodeId, startMs, measurements } of samples) {
     const node = Number(addNode.get(nodeId)?.['id'])

@@ -269,7 +269,8 @@ class Compiler {
   /** Compares a prefix. As nft does, it loads fewer bytes if the prefix consists of whole bytes, and masks otherwise. */
   #comparePrefix({ type, load }: Selector, token: string, inverted: boolean): void {
     const [address = '', length = ''] = token.split('/')
-    const [value, bits] = [type.parse(address), Number(length)]
+    const value = type.parse(address)
+    const bits = Number(length)
     assert.ok(bits >= 0 && bits <= 8 * type.bytes, `nftables: invalid length of a prefix: ${this.#text}`)
     if (bits > 0 && bits % 8 === 0) this.put(load(0, bits / 8), x.compare(value.subarray(0, bits / 8), inverted))
     else {

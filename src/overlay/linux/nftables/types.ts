@@ -180,7 +180,8 @@ function typeNamed(name: string): DataType {
 }
 
 function ofExpressions(key: string, value: string | undefined): Declaration {
-  const [left, right] = [EXPRESSIONS[key], EXPRESSIONS[value ?? '']]
+  const left = EXPRESSIONS[key]
+  const right = EXPRESSIONS[value ?? '']
   if (left === undefined || right === undefined)
     throw new Error(`nftables: no such expression: ${key} : ${value ?? ''}`)
   const encodeExpression = (entry: typeof left): Buffer =>

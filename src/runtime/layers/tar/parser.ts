@@ -367,7 +367,8 @@ function numberField(block: Buffer, start: number, length: number): number {
     return value
   }
   // Nearly all writers fill the field with digits and one zero byte.
-  let [value, at] = [0, start]
+  let value = 0
+  let at = start
   for (; at < start + length - 1 && ((block[at] ?? 0) & 0xf8) === 0x30; at += 1)
     value = value * 8 + ((block[at] ?? 0) & 7)
   if (block[at] === 0) return value

@@ -132,7 +132,9 @@ class SparseStart {
 
 /** Checks that tar will read exactly the file's data. It starts each part at a new block. */
 function checkMap(map: readonly number[], dataBytes: number, size: number): void {
-  let [end, total, isValid] = [0, 0, map.length % 2 === 0]
+  let end = 0
+  let total = 0
+  let isValid = map.length % 2 === 0
   for (let at = 0; at < map.length; at += 2) {
     const [offset = 0, length = 0] = map.slice(at, at + 2)
     isValid &&= offset >= end && (length === 0 || total % BLOCK === 0)

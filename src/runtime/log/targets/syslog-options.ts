@@ -59,7 +59,9 @@ const FORMATS: readonly SyslogFormat[] = ['rfc3164', 'rfc5424', 'rfc5424micro']
 
 /** @throws invalid-argument `bad-log-option` */
 export function syslogPlan(options: Options): SyslogPlan {
-  const [ca, certificate, key] = [options['syslog-tls-ca-cert'], options['syslog-tls-cert'], options['syslog-tls-key']]
+  const ca = options['syslog-tls-ca-cert']
+  const certificate = options['syslog-tls-cert']
+  const key = options['syslog-tls-key']
   return {
     address: parseAddress(options['syslog-address'] ?? ''),
     facility: parseFacility(options['syslog-facility'] ?? ''),

@@ -61,7 +61,8 @@ function compare(a: unknown, b: unknown, isOrdered = true): number {
   if (isBasic(a) && isBasic(b) && (typeof a !== typeof b || (isOrdered && typeof a === 'boolean')))
     throw templateError('incompatible types for comparison', '1', { problem: 'compares values of different types' })
   if (typeof a === 'number' && typeof b === 'number') return a - b
-  const [left, right] = [formatText(a), formatText(b)]
+  const left = formatText(a)
+  const right = formatText(b)
   return left < right ? -1 : left > right ? 1 : 0
 }
 
@@ -133,7 +134,8 @@ function pad(text: string, flags: string, width: number): string {
 
 /** Implements the verbs `%v %s %q %d %b %o %x %X %c %f %t`, with width, precision and the flags `-`, `0` and `+`. */
 function printf(format: unknown, ...values: readonly unknown[]): string {
-  let [used, length] = [0, 0]
+  let used = 0
+  let length = 0
   const describe = (value: unknown): string => `${typeOf(value)}=${formatText(value)}`
   const replace = (
     _whole: string,

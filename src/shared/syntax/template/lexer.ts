@@ -121,7 +121,8 @@ const ESCAPES: Readonly<Record<string, string>> = { a: '\x07', b: '\b', f: '\f',
 /** Reads a string, or a character such as `'a'`, which is a number. */
 function readQuoted(reader: Reader): string | number {
   const { source } = reader
-  const [quote, start] = [source.charAt(reader.at), reader.at + 1]
+  const quote = source.charAt(reader.at)
+  const start = reader.at + 1
   let end = start
   while (end < source.length && source[end] !== quote) end += quote !== '`' && source[end] === '\\' ? 2 : 1
   const written = source.slice(start, end)

@@ -134,7 +134,8 @@ class Parser {
     const pipeline = this.#wholePipeline(tokens, scope, is === 'range')
     const { nodes: then, end } = this.#list(inner(scope, is === 'range' || scope.isInLoop))
     if (end === undefined) throw templateError('unexpected EOF')
-    const [first, next] = [wordOf(end[0]), wordOf(end[1])]
+    const first = wordOf(end[0])
+    const next = wordOf(end[1])
     // `else if` shares the `end` of its outer block.
     if (first === 'else' && next === is && is !== 'range')
       return { is, pipeline, then, otherwise: [this.#block(is, end.slice(2), scope)] }

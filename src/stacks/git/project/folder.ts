@@ -42,7 +42,8 @@ export function createFolder(root: string, onRead: (path: string, content: Uint8
 }
 
 function readStart(path: string): Uint8Array {
-  const [file, start] = [openSync(path, 'r'), new Uint8Array(16)]
+  const file = openSync(path, 'r')
+  const start = new Uint8Array(16)
   try {
     return start.subarray(0, readSync(file, start))
   } finally {

@@ -89,7 +89,8 @@ function runsOnlyBySchedule(service: ReleaseService): boolean {
 }
 
 function toPreviewSpec(spec: Tree, { stack, sleepMs, memoryBytes }: Preview, hosts: PreviewHosts): Tree {
-  const [task, { Ports, ...EndpointSpec }] = [tree(spec['TaskTemplate']), tree(spec['EndpointSpec'])]
+  const task = tree(spec['TaskTemplate'])
+  const { Ports, ...EndpointSpec } = tree(spec['EndpointSpec'])
   const container = tree(task['ContainerSpec'])
   const ports = listed(Ports).flatMap((port) =>
     tree(port)['Protocol'] === 'udp' ? [] : Number(tree(port)['TargetPort']),

@@ -46,7 +46,8 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const file = preview ? toPreviewFile(loaded, order.owner) : loaded
   const { request, uploads, checks, warnings } = toConfirmedRelease(file, order)
   const objects: LocalObjects = new Map()
-  const [local, trees] = [new LocalTrees(objects), new Map<string, string>()]
+  const local = new LocalTrees(objects)
+  const trees = new Map<string, string>()
   for (const upload of uploads) {
     refuseSubmodules(root, upload, order.submodules)
     trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path)))
@@ -87,7 +88,8 @@ function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed }: Proj
 
 /** A submodule could name any repository that the credentials can read. Without its files, a site would be broken. */
 function refuseSubmodules(root: string, { path, ignore }: Upload, submodules: readonly string[]): void {
-  const [real, rules] = [toRealPath(root, path) ?? '', new IgnoreRules(ignore)]
+  const real = toRealPath(root, path) ?? ''
+  const rules = new IgnoreRules(ignore)
   for (const submodule of submodules) {
     const below = relative(real, join(root, submodule))
     if (!below.startsWith('..') && (below === '' || !rules.excludes(below)))

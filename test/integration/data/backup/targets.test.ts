@@ -34,7 +34,8 @@ test('a folder keeps a backup with every kind of file, which restic also reads b
 
 test('a REST server keeps a backup, and a wrong password or an unknown certificate is named', async () => {
   const folder = newFolder()
-  const [cert, key] = [join(folder, 'cert.pem'), join(folder, 'key.pem')]
+  const cert = join(folder, 'cert.pem')
+  const key = join(folder, 'key.pem')
   const subject = ['-subj', '/CN=nas', '-addext', 'subjectAltName=IP:127.0.0.1']
   execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', key, '-out', cert, ...subject], {
     stdio: 'ignore',
@@ -51,7 +52,8 @@ test('a REST server keeps a backup, and a wrong password or an unknown certifica
 
 test('an SFTP server keeps a backup, and is refused when it shows another key', async () => {
   const folder = newFolder()
-  const [user, other] = [createSshKey(join(folder, 'user')), createSshKey(join(folder, 'other'))]
+  const user = createSshKey(join(folder, 'user'))
+  const other = createSshKey(join(folder, 'other'))
   createSshKey(join(folder, 'host'))
   using server = await serveTarget('sftp', folder, '--key', `${folder}/host`, '--authorized-keys', `${folder}/user.pub`)
   const URL = `sftp://shop@127.0.0.1:${server.port}/backups`

@@ -81,7 +81,9 @@ test('a write to a volume is noticed after a sync of the pool, and a read is not
 })
 
 test('a snapshot reaches a named pool with owners, attributes and special files', async () => {
-  const [sender, receiver, name] = [new SnapshotStore(own), new SnapshotStore(named), '0-1-aaaaaaaa']
+  const sender = new SnapshotStore(own)
+  const receiver = new SnapshotStore(named)
+  const name = '0-1-aaaaaaaa'
   const path = own.path('data', 'files')
   await createSubvolume(path)
   const script =
@@ -98,9 +100,13 @@ test('a snapshot reaches a named pool with owners, attributes and special files'
 
 test('a former owner receives a difference that shares blocks with a snapshot that it has taken itself', async (context) => {
   const { pool } = await openOtherPool(context)
-  const [former, successor] = [new SnapshotStore(own), new SnapshotStore(pool)]
-  const [parent, snapshot, content] = ['0-1-aaaaaaaa', '1-1-bbbbbbbb', randomBytes(1 << 20)]
-  const [before, after] = [own.path('data', 'shared'), pool.path('data', 'shared')]
+  const former = new SnapshotStore(own)
+  const successor = new SnapshotStore(pool)
+  const parent = '0-1-aaaaaaaa'
+  const snapshot = '1-1-bbbbbbbb'
+  const content = randomBytes(1 << 20)
+  const before = own.path('data', 'shared')
+  const after = pool.path('data', 'shared')
   await createSubvolume(before)
   fs.writeFileSync(join(before, 'file'), content)
   await former.prepare('shared')

@@ -97,9 +97,11 @@ test('the dashboard accepts a token only in its header, and only until the logou
 })
 
 test('a logout ends the streams and shells of its session, and no others', async () => {
-  const [{ token, own }, other] = [await logIn(), await logIn()]
+  const { token, own } = await logIn()
+  const other = await logIn()
   const events = await open('GET /v1.55/events', own)
-  const [shell, otherShell] = [openShell(token, origin), openShell(other.token, origin)]
+  const shell = openShell(token, origin)
+  const otherShell = openShell(other.token, origin)
   await Promise.all([once(shell, 'open'), once(otherShell, 'open')])
   const ends = [once(shell, 'close'), assert.rejects(text(events), { code: 'ECONNRESET' })]
   await statusOf('POST /logout', own)
@@ -142,7 +144,8 @@ test("a WebSocket of the dashboard carries an exec's input and its last output",
   assert.match(String(await once(openShell('guess', origin), 'error')), /401/)
   assert.match(String(await once(openShell(token, origin, '..%2Fswarm%2Fleave%3F'), 'error')), /404/)
   const shell = openShell(token, origin)
-  const [output, closed] = [once(shell, 'message'), once(shell, 'close')]
+  const output = once(shell, 'message')
+  const closed = once(shell, 'close')
   await once(shell, 'open')
   shell.send('exit')
   assert.deepEqual([String((await output)[0]), (await closed)[0]], ['EXIT', 1005])

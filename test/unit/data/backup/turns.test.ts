@@ -38,7 +38,9 @@ test('any jobs all get their turn, also if others give up, and those that confli
   })
   const property = fc.asyncProperty(fc.array(job, { maxLength: 8 }), async (plans) => {
     const clock = new ManualClock()
-    const [turns, running, impatient] = [new Turns(clock), new Set<JobPlan>(), new AbortController()]
+    const turns = new Turns(clock)
+    const running = new Set<JobPlan>()
+    const impatient = new AbortController()
     const conflicts: JobPlan[] = []
     let ended = 0
     const run = async (plan: (typeof plans)[number]): Promise<void> => {

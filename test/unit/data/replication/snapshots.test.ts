@@ -2,7 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as plan from '../../../../src/shared/replication/index.ts'
 
-const [A, B, C, D] = ['0-9-aaaaaaaa', '0-10-bbbbbbbb', '1-1-cccccccc', '1-2-dddddddd']
+const A = '0-9-aaaaaaaa'
+const B = '0-10-bbbbbbbb'
+const C = '1-1-cccccccc'
+const D = '1-2-dddddddd'
 
 test('a snapshot is sent as the difference from the newest one that both nodes have', () => {
   assert.deepEqual(plan.planTransfer(D, [A, B, C], [B, A]), { snapshot: D, parent: B })
@@ -43,7 +46,8 @@ test('a name that could leave the folder of the snapshots is not the name of a s
 })
 
 test('after a recovery, a new snapshot is newer than those that a copy has of the same epoch of the lost cluster', () => {
-  const [lost, next] = ['1-500-ffffffff', plan.nameNextSnapshot([A], 1, 'eeeeeeee', Date.UTC(2027, 0))]
+  const lost = '1-500-ffffffff'
+  const next = plan.nameNextSnapshot([A], 1, 'eeeeeeee', Date.UTC(2027, 0))
   assert.ok(plan.isSnapshotName(next))
   assert.deepEqual(plan.findCommonMoment([[lost, next]]), [next])
   assert.deepEqual(plan.planCopyPruning([lost, next], next), [lost])

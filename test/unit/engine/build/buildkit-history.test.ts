@@ -10,7 +10,8 @@ import { BuildHistory } from '../../../../src/engine/build/buildkit/history.ts'
 import { Trace } from '../../../../src/engine/build/buildkit/trace.ts'
 
 function emptyHistory(t: TestContext) {
-  const [clock, historyFolder] = [systemClock(), mkdtempSync(join(tmpdir(), 'essaim-history-'))]
+  const clock = systemClock()
+  const historyFolder = mkdtempSync(join(tmpdir(), 'essaim-history-'))
   t.after(() => rmSync(historyFolder, { recursive: true }))
   const history = new BuildHistory({ clock, logger: silentLogger, historyFolder })
   /** Records a build with one step. */

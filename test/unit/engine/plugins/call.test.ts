@@ -40,7 +40,8 @@ test('a spec file can name a socket, which a managed plugin cannot reach by a li
 })
 
 test('a JSON file sets up TLS in both directions', async () => {
-  const [pem, file] = [selfSigned('IP:127.0.0.1'), join(folder, 'tls.pem')]
+  const pem = selfSigned('IP:127.0.0.1')
+  const file = join(folder, 'tls.pem')
   writeFileSync(file, pem)
   await using server = https.createServer({ cert: pem, key: pem, ca: pem, requestCert: true }, (_, response) =>
     response.end('{"implements":["authz"]}'),

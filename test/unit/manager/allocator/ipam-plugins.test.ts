@@ -57,7 +57,8 @@ test('the plugin gets the subnets of the spec, and the next is used when the fir
   ]
   await lab.addNetwork('two', { ipam: { configs } })
   const web = await lab.addService('web', 'two')
-  const [first, second] = [await lab.addTask(web), await lab.addTask(web)]
+  const first = await lab.addTask(web)
+  const second = await lab.addTask(web)
   assert.deepEqual(lab.plugin.held(), ['10.60.0.200', '10.60.0.5', '10.60.0.9', '10.61.0.200', '10.61.0.254'])
   assert.match(lab.shown(second), /^no address in network two: IPAM plugin lan: the pool is full$/)
   assert.equal(await attach(lab, (await lab.addNetwork('six', { ipv6: true, attachable: true })).id), '10.77.1.200/24')
@@ -149,10 +150,8 @@ test('addresses that are kept for a waiting task or service go back when it is r
   const before = lab.plugin.held()
   lab.fault = ({ poolId }) => (poolId.startsWith('10.77.2.') ? DOWN() : undefined)
   const task = await lab.addTask(both)
-  const [removed, changed] = [
-    await lab.addService('a', 'leased', 'second'),
-    await lab.addService('b', 'leased', 'second'),
-  ]
+  const removed = await lab.addService('a', 'leased', 'second')
+  const changed = await lab.addService('b', 'leased', 'second')
   assert.equal(lab.plugin.held().length, before.length + 3)
   await lab.remove('task', task)
   await lab.remove('service', removed.id)

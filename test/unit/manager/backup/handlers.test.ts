@@ -138,7 +138,9 @@ test('the backup of an image is kept as long as a backup of the state needs it',
 
 test('a restore takes the newest backup up to the given time, and keeps the replaced data', async () => {
   const { restore, save } = await database()
-  const [first, second] = [await save('volume-v'), await save('volume-v'), await save('volume-v')]
+  const first = await save('volume-v')
+  const second = await save('volume-v')
+  await save('volume-v')
   await assert.rejects(restore({ repositories: ['volume-v'], atMs: first.timeMs - 1 }), /no backup that old/)
   const { hostname, volumes } = await restore({ repositories: ['volume-v'], atMs: second.timeMs + 1 })
   assert.deepEqual([hostname, volumes[0]?.timeMs], ['a', second.timeMs])

@@ -89,7 +89,8 @@ describe('a cross-signed root', () => {
 
   /** Creates a root with openssl, as a user would. */
   function opensslRoot(name: string, key: readonly string[]): RootMaterial {
-    const [keyFile, file] = [path.join(folder, `${name}.key`), path.join(folder, `${name}.crt`)]
+    const keyFile = path.join(folder, `${name}.key`)
+    const file = path.join(folder, `${name}.crt`)
     execFileSync(
       'openssl',
       [
@@ -145,7 +146,8 @@ describe('a cross-signed root', () => {
   })
 
   test('two rotations in a row lead back to the first root', async () => {
-    const [second, third] = [await newRoot(), await newRoot()]
+    const second = await newRoot()
+    const third = await newRoot()
     const leaf = await leafOf(third)
     const chain = `${leaf.certificate}${await crossSign(parts, second, third.certificatePem)}${await crossSign(parts, old, second.certificatePem)}`
     for (const root of [old, second, third]) {
@@ -302,7 +304,9 @@ describe('the effect of an update on the root', () => {
 
 describe('a node that is offered a root certificate', () => {
   test('a node that is offered a root certificate keeps its own, adopts the one that its certificate leads to, renews for any other, and never goes back', async () => {
-    const [old, next, strange] = [await newRoot(), await newRoot(), await newRoot()]
+    const old = await newRoot()
+    const next = await newRoot()
+    const strange = await newRoot()
     const leaf = await leafOf(next)
     const certificate = `${leaf.certificate}${await crossSign(parts, old, next.certificatePem)}`
     const before = { ca: old.certificatePem, certificate, privateKey: leaf.privateKey }
@@ -318,7 +322,9 @@ describe('a node that is offered a root certificate', () => {
   })
 
   test('a node that is offered a root certificate does not go back by two roots either', async () => {
-    const [first, second, third] = [await newRoot(), await newRoot(), await newRoot()]
+    const first = await newRoot()
+    const second = await newRoot()
+    const third = await newRoot()
     const leaf = await leafOf(third)
     const chain = [
       await crossSign(parts, second, third.certificatePem),

@@ -24,7 +24,8 @@ async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
     store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel: level }))
   await setLevel(featureLevel)
   const recorder = new HistoryRecorder({ ...cluster, logger: silentLogger }, 'm1')
-  const [told, stopped] = [[] as string[], new AbortController()]
+  const told = [] as string[]
+  const stopped = new AbortController()
   const watching = recorder.watch(
     {},
     { write: async ({ items }) => void told.push(...items.map(({ json }) => (JSON.parse(json) as HistoryEvent).Text)) },
@@ -165,7 +166,8 @@ test('the history tells of a full disk, a lost node, a moved volume and a failed
   })
   await store.update((view) => {
     const status = { state: NodeState.DOWN, message: 'heartbeat failure' }
-    const [meta, description] = [view.get('node', 'n')?.meta, { hostname: 'w1', diskNearlyFull: true }]
+    const meta = view.get('node', 'n')?.meta
+    const description = { hostname: 'w1', diskNearlyFull: true }
     view.update('node', Node.fromPartial({ id: 'n', meta, description, status }))
     view.update('volume', { ...volume, meta: view.get('volume', 'v')?.meta, hostname: 'w2', epoch: 1 })
     view.create('backupRepository', BackupRepository.fromPartial({ id: 'r', volume, failure: { reason: 'no space' } }))

@@ -135,7 +135,8 @@ test('a link makes one key and no session, and a renewal that is never used leav
 test('what a stolen session has made can be removed after the thief has logged out', async (t) => {
   const scene = await startScene(t)
   await Promise.all([scene.addUser('ana', 'viewer'), scene.addUser('bob', 'viewer')])
-  const [own, other] = [await scene.makeKey('ana'), await scene.makeKey('bob')]
+  const own = await scene.makeKey('ana')
+  const other = await scene.makeKey('bob')
   for (const by of [own, undefined]) {
     const session = await scene.makeSession('ana', own)
     await scene.makeKey('ana', session)

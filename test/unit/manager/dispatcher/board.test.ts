@@ -194,7 +194,8 @@ test('a network with all its endpoints and peers comes with the first task there
 
 test('a change on a network reaches the nodes that are on it, and only those', async () => {
   const { board, write, news } = await setUp()
-  const [on, off] = [board.open('w1'), board.open('w2')]
+  const on = board.open('w1')
+  const off = board.open('w2')
   await write((view) => {
     view.create('task', onNetwork('a', 'w1', 'net1'))
     view.create('task', onNetwork('b', 'w2', 'net2'))

@@ -299,7 +299,8 @@ describe('a transport cuts off a member', () => {
 
 test('a member from before a recovery is notified of its removal, and its messages are dropped', async () => {
   const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
-  const [survivor, old] = [heard('a raft connection was refused'), heard('a raft connection was refused')]
+  const survivor = heard('a raft connection was refused')
+  const old = heard('a raft connection was refused')
   // The survivor keeps the id that the others know.
   const a = new Endpoint(
     memberAt(1),

@@ -112,7 +112,10 @@ function compare(view: ReadView, model: Model): void {
     assert.equal(view.countTasksIn(state), where((task) => (task.status?.state ?? TaskState.NEW) === state).length)
   }
   for (const key of ['0', '1', '2', '3']) {
-    const [serviceId, nodeId, networkId, name] = [`s${key}`, `n${key}`, `w${key}`, `name${key}`]
+    const serviceId = `s${key}`
+    const nodeId = `n${key}`
+    const networkId = `w${key}`
+    const name = `name${key}`
     assert.deepEqual(
       idsOf(view.tasks({ serviceId })),
       where((task) => task.serviceId === serviceId),

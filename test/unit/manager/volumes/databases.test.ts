@@ -88,7 +88,8 @@ for (const [sentence, [pending, world, expected]] of Object.entries(REMOTE_CASES
   })
 
 test('servers that share a volume at the upgrade keep the permission until one replica is left, and are reported', async () => {
-  const [two, single] = [server('two', {}, { replicas: 2 }), server('single', {}, { source: 'own' })]
+  const two = server('two', {}, { replicas: 2 })
+  const single = server('single', {}, { source: 'own' })
   const dump = server('dump', {}, { source: 'own', args: ['pg_dumpall'] })
   const tasks = [task(two, 2, { nodeId: 'a' }), ...[two, single, dump].map((each) => task(each, 1, { nodeId: 'a' }))]
   const store = await storeWith({ services: [two, single, dump], tasks })

@@ -93,7 +93,8 @@ test('an invalid alert target is refused with the name of the field', () => {
 function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   const folder = mkdtempSync(join(tmpdir(), 'alerts-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  const [clock, file] = [new ManualClock(), join(folder, 'ledger.json')]
+  const clock = new ManualClock()
+  const file = join(folder, 'ledger.json')
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
   const list = ProblemList.create({
     hasMajority: true,

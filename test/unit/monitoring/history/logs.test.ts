@@ -162,7 +162,9 @@ type Write = typeof WRITE extends fc.Arbitrary<infer T> ? T : never
 
 /** Returns the files of a log, and its lines with the times of their ends. */
 function createLog(writes: readonly Write[]): { files: string[]; lines: { ms: number; text: string }[] } {
-  const [files, lines, begun] = [[''], [] as { ms: number; text: string }[], new Map<string, string>()]
+  const files = ['']
+  const lines = [] as { ms: number; text: string }[]
+  const begun = new Map<string, string>()
   const endings = ['stdout', 'stderr'].map((stream) => ({ stream, bytes: 0, ends: true, rotates: false }))
   for (const [ms, { stream, bytes, ends, rotates }] of [...writes, ...endings].entries()) {
     const part = `<${ms}>${'x'.repeat(bytes)}`
@@ -183,7 +185,8 @@ test(`each line is whole for every reader, wherever files, blocks and the reques
   const logs = fc.array(WRITE, { minLength: 100, maxLength: 400, size: 'max' })
   for (const [run, writes] of fc.sample(logs, { seed: SEED, numRuns: 4 }).entries()) {
     const { files, lines } = createLog(run === 0 ? writes.map((write) => ({ ...write, rotates: false })) : writes)
-    const [inContainer, archived] = [new Node(t), new Node(t)]
+    const inContainer = new Node(t)
+    const archived = new Node(t)
     for (const [index, content] of files.toReversed().entries()) {
       const [bytes, suffix] = index % 3 === 2 ? [gzipSync(content), '.gz'] : [content, '']
       const lastMs = Date.parse(content.split('\n').at(-2)?.split(' ')[0] ?? '')
@@ -201,7 +204,8 @@ test(`each line is whole for every reader, wherever files, blocks and the reques
     }
     const texts = shorten(lines.map(({ text }) => text))
     for (const first of fc.sample(fc.nat(lines.length - 1), { seed: SEED + run, numRuns: 4 })) {
-      const [ms, tail] = [START_MS + (lines[first]?.ms ?? 0), lines.length - first]
+      const ms = START_MS + (lines[first]?.ms ?? 0)
+      const tail = lines.length - first
       assert.deepEqual(await read({ sinceNs: BigInt(ms) * 1_000_000n }), texts.slice(first))
       assert.deepEqual(await read({ tail }), texts.slice(first))
       for (const node of [inContainer, archived]) {

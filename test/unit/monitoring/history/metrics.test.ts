@@ -73,7 +73,8 @@ function readCpus(databases: readonly MetricsDatabase[], query: SeriesQuery, sou
 }
 
 test('the metrics of a service add up its tasks on all nodes, and have a gap where nothing was measured', () => {
-  const [a, b] = [createDatabase().database, createDatabase().database]
+  const a = createDatabase().database
+  const b = createDatabase().database
   a.add('own', [toSample(T0, { 'web.1': 1, 'web.2': 0.5 }), toSample(T0 + 20_000, { 'web.1': 0 })], 'enough')
   b.add('own', [toSample(T0, { 'web.3': 0.25 })], 'enough')
   assert.deepEqual(readCpus([a, b], toQuery(10_000, 3)), { web: [1.75, null, 0] })

@@ -192,10 +192,8 @@ describe('mounts of RUN', () => {
     assert.deepEqual([readMount('target=/b,source=a').readOnly, readMount('dst=/b,rw').readOnly], [true, false])
   })
   test('the id and the target of a secret default to each other', () => {
-    const [named, placed] = [
-      readMount('type=secret,id=a'),
-      readMount('type=secret,target=/x/b,required=true,mode=0440'),
-    ]
+    const named = readMount('type=secret,id=a')
+    const placed = readMount('type=secret,target=/x/b,required=true,mode=0440')
     assert.deepEqual([named.id, named.target, named.required, named.mode], ['a', '/run/secrets/a', false, 0o400])
     assert.deepEqual([placed.id, placed.target, placed.required, placed.mode], ['b', '/x/b', true, 0o440])
   })

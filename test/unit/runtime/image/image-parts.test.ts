@@ -19,7 +19,9 @@ import { parseWhiteout } from '../../../../src/runtime/layers/whiteouts.ts'
 test('chain ids are those that Docker computes', () => {
   const sha = (text: string): string =>
     `sha256:${execFileSync('sha256sum', { input: text, encoding: 'utf8' }).slice(0, 64)}`
-  const [a, b, c] = [sha('a'), sha('b'), sha('c')] as const
+  const a = sha('a')
+  const b = sha('b')
+  const c = sha('c')
   assert.deepEqual(computeChains([a, b, c]), [a, sha(`${a} ${b}`), sha(`${sha(`${a} ${b}`)} ${c}`)])
   assert.deepEqual(computeChains([]), [])
 })

@@ -10,7 +10,8 @@ import { sha256Digest } from '../../../../src/runtime/layers/chain.ts'
 import { createSigstore, json, LOG_URL, SIGNER, TIMESTAMP_URL } from '../../../kit/sigstore.ts'
 
 const SIGNED = Buffer.from('an attestation manifest')
-const [own, foreign] = [await createSigstore(), await createSigstore()]
+const own = await createSigstore()
+const foreign = await createSigstore()
 const good = await own.sign(sha256Digest(SIGNED))
 const other = await own.sign(sha256Digest(Buffer.from('another one')))
 const text = await own.sign(sha256Digest(SIGNED), 'text/plain')

@@ -46,7 +46,8 @@ const REPOSITORY = createRepository()
 const folder = mkdtempSync(join(tmpdir(), 'essaim-tuf-'))
 /** The server does not answer while this is undefined. */
 let files: Readonly<Record<string, Buffer>> | undefined
-let [cache, requests] = ['', 0]
+let cache = ''
+let requests = 0
 const server = createServer((request, response) => {
   requests += 1
   const file = files?.[request.url ?? '']

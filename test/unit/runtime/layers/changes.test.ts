@@ -10,7 +10,9 @@ import { readChanges } from '../../../../src/runtime/layers/changes.ts'
 test('files in a deep folder of an image with many layers are compared without going down for each', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'essaim-changes-'))
   t.after(() => execFileSync('rm', ['-rf', root]))
-  const [upper, lower, deep] = [join(root, 'upper'), join(root, 'lower'), '/d'.repeat(1_500)]
+  const upper = join(root, 'upper')
+  const lower = join(root, 'lower')
+  const deep = '/d'.repeat(1_500)
   for (const layer of [upper, lower]) {
     mkdirSync(layer + deep, { recursive: true })
     writeFileSync(`${layer}${deep}/old`, '')

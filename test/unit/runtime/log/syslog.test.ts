@@ -13,7 +13,8 @@ import { openLogTarget } from '../../../../src/runtime/log/targets/index.ts'
 
 const folder = mkdtempSync('/tmp/essaim-syslog-')
 after(() => rmSync(folder, { recursive: true, force: true }))
-const [key, certificate] = [join(folder, 'key.pem'), join(folder, 'cert.pem')]
+const key = join(folder, 'key.pem')
+const certificate = join(folder, 'cert.pem')
 execFileSync(
   'openssl',
   [

@@ -252,7 +252,8 @@ test('--workers-only applies to the services that run, and runs no job again', a
   const version = (image: string) => ({ services: { web: { image }, migrate: { replicas: 'job' } } }) as const
   for (const image of ['app:1', 'app:2']) await asDeployer(scene, () => scene.deploy(version(image)))
   await scene.deploy({ services: { proxy: {} } })
-  const [user, starts] = [scene.view.get('user', 'u1') ?? assert.fail(), scene.starts.length]
+  const user = scene.view.get('user', 'u1') ?? assert.fail()
+  const starts = scene.starts.length
   const spec = user.spec && { ...user.spec, workersOnly: true }
   const request = { ...PutUserRequest.create({ reference: 'ci', version: user.meta?.version ?? 0 }), spec }
   await scene.ask(ControlService.putUser, request)

@@ -42,7 +42,9 @@ test('at the limit, the oldest connection of the busiest address is closed', () 
 
 test('authenticated and closed connections do not count', () => {
   const crowd = new PendingConnections<Visitor>(2)
-  const [known, left, last] = [new Visitor('a', 1), new Visitor('a', 2), new Visitor('a', 3)]
+  const known = new Visitor('a', 1)
+  const left = new Visitor('a', 2)
+  const last = new Visitor('a', 3)
   crowd.add(known)
   crowd.known({ remoteAddress: 'a', remotePort: 1 })
   crowd.add(left)

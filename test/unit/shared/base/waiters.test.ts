@@ -6,7 +6,8 @@ import { Waiters } from '../../../../src/shared/base/waiters.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 test('a waiter gets the first value that matches, and leaves no listener on its signal', async () => {
-  const [waiters, { signal }] = [new Waiters<number>(), new AbortController()]
+  const waiters = new Waiters<number>()
+  const { signal } = new AbortController()
   const next = waiters.next((value) => value > 1, signal)
   for (const value of [1, 2, 3]) waiters.notify(value)
   assert.equal(await next, 2)
@@ -14,7 +15,8 @@ test('a waiter gets the first value that matches, and leaves no listener on its 
 })
 
 test('an aborted waiter is not checked again', async () => {
-  const [waiters, stop] = [new Waiters(), new AbortController()]
+  const waiters = new Waiters()
+  const stop = new AbortController()
   let checks = 0
   const waiting = waiters.until(() => (checks += 1) > 1, stop.signal)
   stop.abort(new Error('stopped'))

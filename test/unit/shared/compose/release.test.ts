@@ -194,7 +194,8 @@ describe('a running service keeps its meaning', () => {
   for (const [what, lines, , , rest] of MEANINGS) {
     test(`until the user confirms that ${what}`, () => {
       const text = web(lines, rest)
-      const [before, fresh] = [afterSwarm(text), release(text)]
+      const before = afterSwarm(text)
+      const fresh = release(text)
       const kept = release(text, { running: before })
       assert.deepEqual(after(kept), before)
       assert.equal(kept.questions.length, 1)
@@ -211,7 +212,8 @@ describe('a running service keeps its meaning', () => {
       return [...new Map(lines.map((line) => [line.split(':')[0], line])).values()].join('\n')
     })
     const property = fc.property(mix, fc.constantFrom('', WAITING), (lines, rest) => {
-      const [text, fresh] = [web(lines, rest), release(web(lines, rest))]
+      const text = web(lines, rest)
+      const fresh = release(web(lines, rest))
       assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
       const again = release(text, { running: after(fresh) })
       assert.deepEqual([again.request, again.questions], [fresh.request, []])
@@ -230,10 +232,8 @@ describe('a running service keeps its meaning', () => {
       [at(serviceOf(renamed), 'Spec.TaskTemplate.Networks.0.Aliases'), renamed.questions],
       [['new', 'web'], []],
     )
-    const [text, running] = [
-      web(`ports: [80]\n${ROUTE}`),
-      afterSwarm(web(`deploy:\n  ${ROUTE.replace('a.org', 'b.org')}`)),
-    ]
+    const text = web(`ports: [80]\n${ROUTE}`)
+    const running = afterSwarm(web(`deploy:\n  ${ROUTE.replace('a.org', 'b.org')}`))
     assert.throws(() => release(text, { running }), /runs with routes .* --confirm web\.labels/)
     assert.deepEqual(release(text, { running, confirmed: ['web.labels'] }).request, release(text).request)
   })
@@ -327,7 +327,8 @@ describe('a path of the project', () => {
   })
 
   test('that has become a volume travels when it has files and :ro, and the user agrees', () => {
-    const [text, running] = [web('volumes: ["./site:/s:ro"]'), after(release(web('volumes: ["./site:/s"]'), {}, {}))]
+    const text = web('volumes: ["./site:/s:ro"]')
+    const running = after(release(web('volumes: ["./site:/s"]'), {}, {}))
     assert.match(release(text, { running }).questions[0]?.Text ?? '', /instead of the volume shop_dir-site/)
     assert.equal(release(text, { running, confirmed: ['web.volumes'] }).uploads[0]?.path, '/shop/site')
   })

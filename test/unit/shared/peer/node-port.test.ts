@@ -32,7 +32,8 @@ const ROWS: readonly (readonly [string, Pick<Rule, 'callers'>])[] = [
 const REFUSALS = ['role-not-authorized', 'node-removed']
 
 const cluster = new TestPeers()
-const [sameRoot, otherRoot] = [new TestPeers('other', cluster.root), new TestPeers()]
+const sameRoot = new TestPeers('other', cluster.root)
+const otherRoot = new TestPeers()
 let target: PeerLayer
 let stopRoutes: () => unknown
 

@@ -43,7 +43,8 @@ type Names = 'm1' | 'm2' | 'w1' | 'w2'
 async function start(t: TestContext): Promise<Record<Names, Untyped> & { cluster: TestPeers }> {
   const cluster = new TestPeers()
   t.after(() => cluster.stop())
-  const [m1, m2] = [await cluster.add('m1', 'manager'), await cluster.add('m2', 'manager')]
+  const m1 = await cluster.add('m1', 'manager')
+  const m2 = await cluster.add('m2', 'manager')
   return { cluster, m1, m2, w1: await cluster.add('w1', 'worker'), w2: await cluster.add('w2', 'worker') }
 }
 
@@ -148,7 +149,8 @@ describe('calls between nodes', () => {
   test('open streams end when their caller is demoted or removed', async (t) => {
     const { cluster, m2, w1, w2 } = await start(t)
     for (const name of [ANY, MANAGERS]) w1.onStream(name, (_request, { accept }) => closed(accept()))
-    const [ofManager, ofWorker] = [await m2.stream('w1', MANAGERS, {}), await w2.stream('w1', ANY, {})]
+    const ofManager = await m2.stream('w1', MANAGERS, {})
+    const ofWorker = await w2.stream('w1', ANY, {})
     const stillAllowed = await m2.stream('w1', ANY, {})
     await cluster.change('m2', { role: 'worker' })
     await closed(ofManager)

@@ -6,7 +6,8 @@ import { createServer } from 'node:tls'
 import { TwinSearch } from '../../../../src/shared/peer/twin-search.ts'
 import { newTestCa } from '../../manager/raft/test-ca.ts'
 
-const [ca, foreignCa] = [await newTestCa('cluster'), await newTestCa('cluster')]
+const ca = await newTestCa('cluster')
+const foreignCa = await newTestCa('cluster')
 const own = await ca.issue('this', 'swarm-worker')
 
 const cases = [

@@ -336,7 +336,8 @@ test('a certificate is a problem when its renewal fails, or when it is from a se
 
 test('a key is a problem from 30 days before its end until a week after it, once for each user', () => {
   const key = (userName: string, days: number, lastDays = 400) => {
-    const [notAfterMs, lastDateMs] = [days * 86_400_000, lastDays * 86_400_000]
+    const notAfterMs = days * 86_400_000
+    const lastDateMs = lastDays * 86_400_000
     return { id: 'k', kind: 'key', name: 'laptop', userId: userName, userName, notAfterMs, lastDateMs }
   }
   const keys = [key('far', 41), key('near', 40), key('near', 20), key('last', 20, 20), key('late', 9), key('gone', 2)]

@@ -128,7 +128,8 @@ test('a commit status has the format that GitHub and GitLab document', () => {
 })
 
 test('OpenSSH reads a deploy key, and derives the same public key', (t) => {
-  const [folder, { privateKey, publicKey }] = [mkdtempSync(join(tmpdir(), 'deploy-key-')), createDeployKey('shop')]
+  const folder = mkdtempSync(join(tmpdir(), 'deploy-key-'))
+  const { privateKey, publicKey } = createDeployKey('shop')
   t.after(() => rmSync(folder, { recursive: true }))
   writeFileSync(join(folder, 'key'), privateKey, { mode: 0o600 })
   assert.equal(

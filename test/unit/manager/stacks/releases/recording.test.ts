@@ -12,7 +12,8 @@ import { call, serviceSpec, startCluster } from '../../control/cluster.ts'
 test('an existing stack gets its first release at the upgrade, and is forgotten a day after its removal', async (t) => {
   const cluster = await startCluster({ loops: false })
   const { store, clock, control } = cluster
-  const [usage, logs] = [{ reports: () => new Map() }, { logs: () => Promise.resolve() }]
+  const usage = { reports: () => new Map() }
+  const logs = { logs: () => Promise.resolve() }
   const loop = new ReleaseLoop({
     store,
     clock,

@@ -232,7 +232,8 @@ test('a deployer can roll back a stack in which an admin has a service that stay
 
 test("an admin and a deployer do not restart each other's service on a network of another stack", async () => {
   const scene = await withDeployer()
-  const [deployer, admin] = [scene.caller, { kind: 'local' } as const]
+  const deployer = scene.caller
+  const admin = { kind: 'local' } as const
   scene.caller = admin
   await scene.deploy({ name: 'proxy', services: { nginx: {} } })
   for (const caller of [deployer, admin, admin, deployer]) {
