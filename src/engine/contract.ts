@@ -151,7 +151,19 @@ export interface ContainerHost {
   readonly cgroupParent: string
 }
 
-export interface ContainerEngine {
+/** A method that takes a `reference` throws not-found if no container has that id or name. */
+export interface ContainerEngine
+  extends
+    EngineProcess,
+    ContainerSettings,
+    ContainerControl,
+    ContainerQueries,
+    ContainerStreams,
+    ContainerFiles,
+    ContainerNetworks {}
+
+/** Starts and stops the engine itself. */
+export interface EngineProcess {
   /** Returns runtimes that keep their state in `stateRoot`. Works before `start` and after `stop`. */
   host(stateRoot: string): ContainerHost
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
@@ -163,8 +175,19 @@ export interface ContainerEngine {
    * user, so their restart policies apply at the next boot.
    */
   endContainers(withinMs: number): Promise<void>
+}
 
+/** Creates containers, and changes their settings. */
+export interface ContainerSettings {
   create(options: CreateOptions): Promise<{ readonly id: string; readonly warnings: readonly string[] }>
+  rename(reference: string, name: string): Promise<void>
+  /** Turns a temporary container into a normal one. */
+  keep(reference: string): Promise<void>
+  update(reference: string, request: ContainerUpdateRequest): Promise<{ readonly warnings: readonly string[] }>
+}
+
+/** Starts, stops, pauses and removes containers. */
+export interface ContainerControl {
   /** @throws conflict `database-in-use` if it would be the second server on the files of a database */
   startContainer(reference: string): Promise<void>
   stopContainer(
@@ -178,6 +201,9 @@ export interface ContainerEngine {
   kill(reference: string, signal: string): Promise<void>
   pause(reference: string): Promise<void>
   unpause(reference: string): Promise<void>
+  wait(reference: string, condition: WaitCondition, signal: AbortSignal): Promise<WaitResult>
+  /** Sends the event `oom` for each running container that has lost a process for lack of memory, once in each run. */
+  noticeMemoryKills(): void
   /**
    * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health checks
    * and `exec` wait. The containers resume after `limitMs`, also if the daemon hangs, and at once if it is killed. `work`
@@ -187,17 +213,15 @@ export interface ContainerEngine {
    * @throws deadline-exceeded `freeze-too-long`; `work` may then still run
    */
   whileFrozen<T>(ids: readonly string[], limitMs: number, work: () => Promise<T>): Promise<T>
-  rename(reference: string, name: string): Promise<void>
-  /** Turns a temporary container into a normal one. */
-  keep(reference: string): Promise<void>
-  update(reference: string, request: ContainerUpdateRequest): Promise<{ readonly warnings: readonly string[] }>
   remove(
     reference: string,
     options: { readonly force: boolean; readonly volumes: boolean; readonly link?: boolean },
   ): Promise<void>
-  wait(reference: string, condition: WaitCondition, signal: AbortSignal): Promise<WaitResult>
   prune(filters: Filters): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
+}
 
+/** Reads the state of containers. */
+export interface ContainerQueries {
   list(options: {
     readonly all: boolean
     readonly limit?: number
@@ -205,16 +229,29 @@ export interface ContainerEngine {
     readonly filters: Filters
   }): Promise<readonly ContainerSummary[]>
   inspectBriefly(reference: string): Promise<BriefInspect>
-  inspect(reference: string, options?: { readonly size?: boolean }): Promise<ContainerInspect>
-  top(reference: string, psArguments: string): Promise<ContainerTop>
-  changes(reference: string): Promise<readonly FilesystemChange[]>
   stats(reference: string): Promise<ContainerStats>
   /** Returns the counters of the running containers of tasks, by task id. */
   taskCounters(): Promise<ReadonlyMap<string, ResourceCounters>>
+  /** Reports all events of this node's containers, images, networks and volumes. */
+  events(listener: (event: EngineEvent) => void): () => void
+  /** Returns the running and stopped containers that were created from the image. */
+  imageUsers(imageId: string): readonly ImageUser[]
+  /** Number of health probes since the start. */
+  probeCounts(): { readonly run: number; readonly failed: number }
+  /** Returns the containers of ended tasks, in the order in which they ended. */
+  endedTaskContainers(): readonly { readonly id: string; readonly finishedMs: number }[]
+  counts(): { readonly running: number; readonly paused: number; readonly stopped: number }
+  inspect(reference: string, options?: { readonly size?: boolean }): Promise<ContainerInspect>
+  top(reference: string, psArguments: string): Promise<ContainerTop>
+}
+
+/** Gives access to the logs and streams of containers, and runs commands in them. */
+export interface ContainerStreams {
   logs(reference: string, options: LogOptions, signal: AbortSignal): Promise<LogStream>
+  /** Returns the logs of tasks that `logs` can read, also of ended tasks. */
+  taskLogs(): readonly TaskLog[]
   attach(reference: string, options: AttachOptions, signal: AbortSignal): Promise<AttachedStreams>
   resize(reference: string, height: number, width: number): Promise<void>
-
   execCreate(reference: string, request: ExecCreateRequest): Promise<string>
   execStart(
     execId: string,
@@ -223,8 +260,18 @@ export interface ContainerEngine {
   ): Promise<AttachedStreams | undefined>
   execResize(execId: string, height: number, width: number): Promise<void>
   execInspect(execId: string): Promise<ExecInspect>
+}
 
-  exportFilesystem(reference: string): Promise<Readable>
+/** Reads and writes the files of containers. */
+export interface ContainerFiles {
+  getArchive(
+    reference: string,
+    path: string,
+    signal?: AbortSignal,
+  ): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
+  statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
+  /** Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database that misses its mount. */
+  findStrayData(reference: string): Promise<StrayData | undefined>
   putArchive(
     reference: string,
     path: string,
@@ -232,36 +279,19 @@ export interface ContainerEngine {
     options: { readonly noOverwriteDirNonDir: boolean; readonly copyUidGid: boolean },
     signal?: AbortSignal,
   ): Promise<void>
-  getArchive(
-    reference: string,
-    path: string,
-    signal?: AbortSignal,
-  ): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
-  statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
+  exportFilesystem(reference: string): Promise<Readable>
+  changes(reference: string): Promise<readonly FilesystemChange[]>
+}
 
+/** Connects containers to networks, and disconnects them. */
+export interface ContainerNetworks {
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
-  /** With `force`, the reference can also name the endpoint of a container that no longer exists. */
-  disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
   /** Disconnects the containers of users from the cluster's networks. Only logs failures. */
   leaveClusterNetworks(): Promise<void>
-
-  /** Reports all events of this node's containers, images, networks and volumes. */
-  events(listener: (event: EngineEvent) => void): () => void
-  /** Returns the running and stopped containers that were created from the image. */
-  imageUsers(imageId: string): readonly ImageUser[]
+  /** With `force`, the reference can also name the endpoint of a container that no longer exists. */
+  disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
   /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
   holdsAttachment(containerId: string, taskId: string): boolean
-  /** Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database that misses its mount. */
-  findStrayData(reference: string): Promise<StrayData | undefined>
-  /** Sends the event `oom` for each running container that has lost a process for lack of memory, once in each run. */
-  noticeMemoryKills(): void
-  /** Number of health probes since the start. */
-  probeCounts(): { readonly run: number; readonly failed: number }
-  /** Returns the containers of ended tasks, in the order in which they ended. */
-  endedTaskContainers(): readonly { readonly id: string; readonly finishedMs: number }[]
-  /** Returns the logs of tasks that `logs` can read, also of ended tasks. */
-  taskLogs(): readonly TaskLog[]
-  counts(): { readonly running: number; readonly paused: number; readonly stopped: number }
 }
 
 export type { PathStat }

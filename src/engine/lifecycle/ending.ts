@@ -5,8 +5,8 @@ import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
-import type { ExecTable } from '../io/exec.ts'
 import { statusOf } from '../queries/inspect.ts'
+import type { Eraser } from './eraser.ts'
 import type { Lifecycle } from './lifecycle.ts'
 
 const DEFAULT_STOP_SECONDS = 10
@@ -38,12 +38,12 @@ export interface ContainerRemoveOptions {
 export class Ending {
   readonly #context: EngineContext
   readonly #lifecycle: Lifecycle
-  readonly #execs: ExecTable
+  readonly #eraser: Eraser
 
-  constructor(context: EngineContext, lifecycle: Lifecycle, execs: ExecTable) {
+  constructor(context: EngineContext, lifecycle: Lifecycle, eraser: Eraser) {
     this.#context = context
     this.#lifecycle = lifecycle
-    this.#execs = execs
+    this.#eraser = eraser
   }
 
   async stop(container: Container, options: StopOptions): Promise<void> {
@@ -101,8 +101,7 @@ export class Ending {
    * restart policies apply at the next start.
    */
   async endForShutdown(containers: readonly Container[], withinMs: number): Promise<void> {
-    this.#lifecycle.shuttingDown = true
-    for (const container of containers) container.restartTimer?.clear()
+    this.#lifecycle.restarts.suspend()
     const longestMs = Math.max(0, withinMs - SHUTDOWN_KILL_TIMEOUT_MS)
     await Promise.all(containers.map((container) => this.#endOneForShutdown(container, longestMs)))
   }
@@ -228,32 +227,11 @@ export class Ending {
     try {
       await this.#settleRestart(container)
       await this.#stop(container, { signal: 'SIGKILL' })
-      await container.queue.run(async () => {
-        this.#execs.forgetContainer(container)
-        await this.#lifecycle.erase(container, { volumes: options.volumes })
-      })
+      await container.queue.run(() => this.#eraser.erase(container, { volumes: options.volumes }))
     } catch (error) {
       container.removing = false
       throw error
     }
-  }
-
-  autoRemove(container: Container): void {
-    // Another caller is already removing the container.
-    if (container.removing) return
-    container.removing = true
-    void container.queue
-      .run(async () => {
-        this.#execs.forgetContainer(container)
-        await this.#lifecycle.erase(container, { volumes: true })
-      })
-      .catch((error: unknown) => {
-        container.removing = false
-        this.#context.options.logger.error(
-          { container: container.id, error },
-          'cannot remove a container after its exit',
-        )
-      })
   }
 }
 

@@ -3,47 +3,44 @@
  *
  * All this runs in the container's queue. So an exit that is detected during a start is handled after it.
  */
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import { EssaimError, conflict, messageOf } from '../../shared/base/errors.ts'
-import { decideRestart, isAlive, outOfMemoryCause } from '../../runtime/container/index.ts'
+import { isAlive } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, nowNs, timed, type EngineContext } from '../context.ts'
-import { offerLog } from '../io/output.ts'
-import { snapshotIdsOf } from '../files/image-mounts.ts'
+import { nowNs, timed, type EngineContext } from '../context.ts'
+import type { ExecTable } from '../io/exec.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { ContainerProgress } from '../record.ts'
-import { rememberFolders } from '../files/host-sources.ts'
-import { releaseVolumes } from '../files/volumes.ts'
 import { DatabaseGuard } from './databases.ts'
+import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { ContainerLauncher } from './launcher.ts'
+import { noteOutOfMemory } from './out-of-memory.ts'
 import { releaseRun } from './release.ts'
+import { RestartPolicies } from './restart-policies.ts'
 import { exitCodeOfFailure, startError } from './start-error.ts'
 
-/** Longest pause between attempts to start a container. Unlike a program that crashes, a failed start does no harm. */
-const FAILED_START_DELAY_MS = 5_000
+interface LifecycleComponents {
+  readonly execs: ExecTable
+  readonly health: HealthMonitor
+  readonly forwarding: LogForwarding
+  readonly eraser: Eraser
+}
 
 export class Lifecycle {
+  readonly restarts: RestartPolicies
   readonly #context: EngineContext
+  readonly #execs: ExecTable
   readonly #health: HealthMonitor
-  readonly #forwarding: LogForwarding
+  readonly #eraser: Eraser
   readonly #launcher: ContainerLauncher
   readonly #databases: DatabaseGuard
-  /**
-   * True while the machine shuts down. Containers that end now are started at the next boot, if their restart policy
-   * says so.
-   */
-  shuttingDown = false
-  /** Called when a container with `AutoRemove` has ended and will not restart. */
-  onAutoRemove: (container: Container) => void = () => undefined
-  /** Resolves when the `docker exec` commands of an ended container have ended too. */
-  commandsEnded: (container: Container) => Promise<void> = () => Promise.resolve()
 
-  constructor(context: EngineContext, health: HealthMonitor, forwarding: LogForwarding) {
+  constructor(context: EngineContext, { execs, health, forwarding, eraser }: LifecycleComponents) {
+    this.restarts = new RestartPolicies(context, (container) => this.start(container))
     this.#context = context
+    this.#execs = execs
     this.#health = health
-    this.#forwarding = forwarding
+    this.#eraser = eraser
     this.#databases = new DatabaseGuard(context)
     this.#launcher = new ContainerLauncher(context, health, forwarding, this.#databases)
   }
@@ -96,8 +93,15 @@ export class Lifecycle {
     this.#context.records.note(container.record)
     container.hub.finish()
     container.startFailed()
-    if (container.facts.hostConfig.AutoRemove) this.onAutoRemove(container)
+    if (container.facts.hostConfig.AutoRemove) this.#eraser.autoRemove(container)
     throw error
+  }
+
+  /** Like `ended`, for callers that do not wait. Only logs a failure. */
+  reportEnd(container: Container, exitCode: number): void {
+    this.ended(container, exitCode).catch((error: unknown) => {
+      this.#context.options.logger.error({ container: container.id, error }, 'cannot clean up an exited container')
+    })
   }
 
   /** Handles the end of the current run. May be called more than once for a run. */
@@ -120,10 +124,10 @@ export class Lifecycle {
     progress.exitCode = exitCode
     progress.paused = false
     progress.finishedNs = String(nowNs(this.#context))
-    this.#noteOutOfMemory(container)
+    noteOutOfMemory(this.#context, container)
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')
-    const decision = this.#decideRestart(container, ranMs)
+    const decision = this.restarts.decide(container, ranMs)
     progress.status = decision.restart ? 'restarting' : 'exited'
     container.hub.finish()
     const removesItself = !decision.restart && container.removesItself
@@ -135,8 +139,8 @@ export class Lifecycle {
     // at once. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
     events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     container.runEnded({ exitCode })
-    if (decision.restart) this.#restartLater(container, decision.delayMs)
-    else if (removesItself) this.onAutoRemove(container)
+    if (decision.restart) this.restarts.startLater(container, decision.delayMs)
+    else if (removesItself) this.#eraser.autoRemove(container)
     else if (!container.removing) {
       // Sync the record so that the exit code survives a power failure. Nobody waits for this.
       records.sync(container.id).catch((error: unknown) => {
@@ -148,113 +152,9 @@ export class Lifecycle {
     }
   }
 
-  /** See `ContainerEngine.noticeMemoryKills`. */
-  noticeMemoryKills(): void {
-    const { directory, cgroups, events, records } = this.#context
-    for (const container of directory.all()) {
-      if (!container.running || container.progress.oomKilled) continue
-      if ((outOfMemoryCause(cgroups, cgroupOf(this.#context, container)) ?? 'none') === 'none') continue
-      container.progress.oomKilled = true
-      records.note(container.record)
-      events.container(container, 'oom')
-    }
-  }
-
-  #noteOutOfMemory(container: Container): void {
-    const { progress } = container
-    const cause = outOfMemoryCause(this.#context.cgroups, cgroupOf(this.#context, container))
-    // conmon's file is only the second choice. conmon can miss a kill just before the end, and it also creates the
-    // file when the kernel kills a process of another container.
-    progress.oomKilled =
-      cause === undefined ? existsSync(join(bundleFolder(this.#context, container.id), 'oom')) : cause !== 'none'
-    if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser)
-      progress.error = 'the node has no memory left for containers'
-  }
-
-  /**
-   * Starts a container for its restart policy. A failed start is repeated, because what the container needs may come
-   * later: a manager, an address of the host, or another container.
-   *
-   * @param counts whether further attempts count as restarts, of which the policy may allow only a few
-   */
-  startByPolicy(container: Container, counts: boolean): void {
-    this.start(container).catch((error: unknown) => {
-      this.#context.options.logger.warn(
-        { container: container.id, reason: messageOf(error) },
-        'cannot restart a container',
-      )
-      const decision = this.#decideRestart(container, 0)
-      if (!decision.restart || container.running) return
-      container.progress.status = 'restarting'
-      this.#restartLater(container, Math.min(decision.delayMs, FAILED_START_DELAY_MS), counts)
-    })
-  }
-
-  #decideRestart(container: Container, ranMs: number): ReturnType<typeof decideRestart> {
-    if (container.removing || this.shuttingDown) return { restart: false }
-    const { exitCode, stoppedByUser, restartCount } = container.progress
-    const { Name: name, MaximumRetryCount: maximumRetryCount } = container.facts.hostConfig.RestartPolicy
-    const policy = { name, maximumRetryCount }
-    return decideRestart({
-      policy,
-      exitCode,
-      stoppedByUser,
-      restartCount,
-      ranMs,
-      lastDelayMs: container.lastRestartDelayMs,
-    })
-  }
-
-  #restartLater(container: Container, delayMs: number, counts = true): void {
-    container.lastRestartDelayMs = delayMs
-    container.restartTimer = this.#context.options.clock.after(delayMs, () => {
-      container.restartTimer = undefined
-      if (container.removing || container.progress.status !== 'restarting') return
-      if (counts) container.progress.restartCount += 1
-      this.startByPolicy(container, counts)
-    })
-  }
-
   /** Releases all resources of a run that has no process. The log and the container's writable layer stay. */
   release(container: Container): Promise<void> {
-    return releaseRun(this.#context, container, () => this.commandsEnded(container))
-  }
-
-  /** Deletes an ended container with all its files. */
-  erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
-    return timed(this.#context, 'delete', () => this.#erase(container, options))
-  }
-
-  async #erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
-    const { records, exits, directory, events } = this.#context
-    const services = this.#context.options
-    container.restartTimer?.clear()
-    container.progress.status = 'removing'
-    if (!container.facts.hostConfig.AutoRemove) records.note(container.record)
-    await this.#forwarding.finish(container.id)
-    for (const id of snapshotIdsOf(container.id, container.mounts)) await services.snapshots.remove(id)
-    releaseVolumes(services.volumes, container.id, container.mounts)
-    if (options.volumes) await this.#removeAnonymousVolumes(container)
-    exits.discard(container.id)
-    await rememberFolders(this.#context, container)
-    await offerLog(this.#context, container)
-    await records.remove(container.id)
-    directory.remove(container)
-    container.hub.finish()
-    events.container(container, 'destroy')
-    container.removed({ exitCode: container.progress.exitCode })
-  }
-
-  async #removeAnonymousVolumes(container: Container): Promise<void> {
-    const { volumes, logger } = this.#context.options
-    for (const mount of container.mounts) {
-      if (!mount.anonymous || mount.name === undefined) continue
-      try {
-        await volumes.remove(mount.name, { force: false })
-      } catch (error) {
-        logger.debug({ volume: mount.name, reason: messageOf(error) }, 'cannot remove an anonymous volume')
-      }
-    }
+    return releaseRun(this.#context, container, () => this.#execs.allEnded(container))
   }
 }
 

@@ -10,6 +10,7 @@ import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../../run
 import { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 import { EXIT_UNKNOWN } from './end-watch.ts'
+import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { containerOfSnapshot } from '../files/image-mounts.ts'
 import type { Lifecycle } from './lifecycle.ts'
@@ -18,12 +19,16 @@ import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { ContainerRecord } from '../record.ts'
 import { removeLeftParts } from '../files/volume-parts.ts'
 
-export async function recover(
-  context: EngineContext,
-  lifecycle: Lifecycle,
-  health: HealthMonitor,
-  forwarding: LogForwarding,
-): Promise<void> {
+interface RecoveryParts {
+  readonly context: EngineContext
+  readonly lifecycle: Lifecycle
+  readonly health: HealthMonitor
+  readonly forwarding: LogForwarding
+  readonly eraser: Eraser
+}
+
+export async function recover(parts: RecoveryParts): Promise<void> {
+  const { context, forwarding } = parts
   const { records, broken, unreadable } = context.records.load()
   const containers = records.map((record) => adopt(context, record))
   const known = new Set(containers.map((container) => container.id))
@@ -38,9 +43,9 @@ export async function recover(
     context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')
     await context.records.remove(id)
   }
-  for (const container of containers) await restoreState(context, lifecycle, health, container)
+  for (const container of containers) await restoreState(parts, container)
   for (const container of context.directory.all()) forwarding.begin(container, undefined)
-  for (const container of containers) maybeStart(lifecycle, container)
+  for (const container of containers) maybeStart(parts, container)
 }
 
 function adopt(context: EngineContext, record: ContainerRecord): Container {
@@ -92,20 +97,16 @@ function readFolders(root: string): readonly string[] {
   return unlessErrno(['ENOENT'], () => readdirSync(root)) ?? []
 }
 
-async function restoreState(
-  context: EngineContext,
-  lifecycle: Lifecycle,
-  health: HealthMonitor,
-  container: Container,
-): Promise<void> {
+async function restoreState(parts: RecoveryParts, container: Container): Promise<void> {
+  const { context, lifecycle, health, eraser } = parts
   const { progress } = container
   if (container.facts.temporary === true) {
-    await removeTemporary(context, lifecycle, container)
+    await removeTemporary(parts, container)
     return
   }
   if (progress.status === 'removing') {
     container.removing = true
-    await lifecycle.erase(container, { volumes: false })
+    await eraser.erase(container, { volumes: false })
     return
   }
   if (progress.status !== 'running') {
@@ -127,13 +128,13 @@ async function restoreState(
   await lifecycle.ended(container, EXIT_UNKNOWN)
 }
 
-async function removeTemporary(context: EngineContext, lifecycle: Lifecycle, container: Container): Promise<void> {
+async function removeTemporary({ context, lifecycle, eraser }: RecoveryParts, container: Container): Promise<void> {
   context.options.logger.info({ container: container.id }, 'removing a temporary container of an earlier daemon')
   container.removing = true
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   delete container.progress.process
   await lifecycle.release(container)
-  await lifecycle.erase(container, { volumes: true })
+  await eraser.erase(container, { volumes: true })
 }
 
 /**
@@ -180,16 +181,16 @@ async function resume(context: EngineContext, health: HealthMonitor, container: 
   health.begin(container)
 }
 
-function maybeStart(lifecycle: Lifecycle, container: Container): void {
+function maybeStart({ lifecycle, eraser }: RecoveryParts, container: Container): void {
   const { progress, facts } = container
   if (container.removing || container.running) return
   if (facts.hostConfig.AutoRemove && progress.status === 'exited') {
-    lifecycle.onAutoRemove(container)
+    eraser.autoRemove(container)
     return
   }
   const due =
     progress.status === 'restarting' ||
     (progress.startedNs !== '' &&
       startsWithDaemon(facts.hostConfig.RestartPolicy.Name, progress.stoppedByUser, progress.exitCode))
-  if (due && facts.task === undefined) lifecycle.startByPolicy(container, false)
+  if (due && facts.task === undefined) lifecycle.restarts.startNow(container, false)
 }

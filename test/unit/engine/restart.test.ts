@@ -3,7 +3,6 @@ import { test } from 'node:test'
 import { Container } from '../../../src/engine/container.ts'
 import type { EngineContext } from '../../../src/engine/context.ts'
 import { Ending } from '../../../src/engine/lifecycle/ending.ts'
-import { ExecTable } from '../../../src/engine/io/exec.ts'
 import { Lifecycle } from '../../../src/engine/lifecycle/lifecycle.ts'
 import type { ContainerRecord } from '../../../src/engine/record.ts'
 import { ManualClock, settle } from '../../kit/manual-clock.ts'
@@ -15,10 +14,10 @@ test('a restart keeps the task if its grace period ends while the exit is being 
     progress: { status: 'running', startedNs: '1' },
   } as ContainerRecord)
   const context = { options: { clock }, events: { container: () => undefined } } as unknown as EngineContext
-  const lifecycle = new Lifecycle(context, undefined as never, undefined as never)
+  const lifecycle = new Lifecycle(context, {} as never)
   let isOverAtStart: boolean | undefined
   lifecycle.start = () => container.queue.run(async () => void (isOverAtStart = container.taskIsOver))
-  const ending = new Ending(context, lifecycle, new ExecTable(context))
+  const ending = new Ending(context, lifecycle, undefined as never)
 
   const restart = ending.restart(container, { timeoutSeconds: 1 })
   await settle()

@@ -1,0 +1,76 @@
+/** Deletes containers that have ended. */
+import { messageOf } from '../../shared/base/errors.ts'
+import type { Container } from '../container.ts'
+import { timed, type EngineContext } from '../context.ts'
+import { rememberFolders } from '../files/host-sources.ts'
+import { snapshotIdsOf } from '../files/image-mounts.ts'
+import { releaseVolumes } from '../files/volumes.ts'
+import type { ExecTable } from '../io/exec.ts'
+import type { LogForwarding } from '../io/log-forwarding.ts'
+import { offerLog } from '../io/output.ts'
+
+export class Eraser {
+  readonly #context: EngineContext
+  readonly #execs: ExecTable
+  readonly #forwarding: LogForwarding
+
+  constructor(context: EngineContext, execs: ExecTable, forwarding: LogForwarding) {
+    this.#context = context
+    this.#execs = execs
+    this.#forwarding = forwarding
+  }
+
+  /** Deletes a container with `AutoRemove` in the background. Only logs a failure. */
+  autoRemove(container: Container): void {
+    // Another caller is already removing the container.
+    if (container.removing) return
+    container.removing = true
+    container.queue
+      .run(() => this.erase(container, { volumes: true }))
+      .catch((error: unknown) => {
+        container.removing = false
+        this.#context.options.logger.error(
+          { container: container.id, error },
+          'cannot remove a container after its exit',
+        )
+      })
+  }
+
+  /** Deletes an ended container with all its files. */
+  erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
+    return timed(this.#context, 'delete', () => this.#erase(container, options))
+  }
+
+  async #erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
+    const { records, exits, directory, events } = this.#context
+    const services = this.#context.options
+    this.#execs.forgetContainer(container)
+    container.restartTimer?.clear()
+    container.progress.status = 'removing'
+    if (!container.facts.hostConfig.AutoRemove) records.note(container.record)
+    await this.#forwarding.finish(container.id)
+    for (const id of snapshotIdsOf(container.id, container.mounts)) await services.snapshots.remove(id)
+    releaseVolumes(services.volumes, container.id, container.mounts)
+    if (options.volumes) await this.#removeAnonymousVolumes(container)
+    exits.discard(container.id)
+    await rememberFolders(this.#context, container)
+    await offerLog(this.#context, container)
+    await records.remove(container.id)
+    directory.remove(container)
+    container.hub.finish()
+    events.container(container, 'destroy')
+    container.removed({ exitCode: container.progress.exitCode })
+  }
+
+  async #removeAnonymousVolumes(container: Container): Promise<void> {
+    const { volumes, logger } = this.#context.options
+    for (const mount of container.mounts) {
+      if (!mount.anonymous || mount.name === undefined) continue
+      try {
+        await volumes.remove(mount.name, { force: false })
+      } catch (error) {
+        logger.debug({ volume: mount.name, reason: messageOf(error) }, 'cannot remove an anonymous volume')
+      }
+    }
+  }
+}

@@ -1,0 +1,30 @@
+/** Finds out whether the kernel has killed a process of a container for lack of memory. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { outOfMemoryCause } from '../../runtime/container/index.ts'
+import type { Container } from '../container.ts'
+import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+
+/** See `ContainerControl.noticeMemoryKills`. */
+export function noticeMemoryKills(context: EngineContext): void {
+  const { directory, cgroups, events, records } = context
+  for (const container of directory.all()) {
+    if (!container.running || container.progress.oomKilled) continue
+    if ((outOfMemoryCause(cgroups, cgroupOf(context, container)) ?? 'none') === 'none') continue
+    container.progress.oomKilled = true
+    records.note(container.record)
+    events.container(container, 'oom')
+  }
+}
+
+/** Records in the progress of an ended container whether memory was the cause. Call this before its cgroup is removed. */
+export function noteOutOfMemory(context: EngineContext, container: Container): void {
+  const { progress } = container
+  const cause = outOfMemoryCause(context.cgroups, cgroupOf(context, container))
+  // conmon's file is only the second choice. conmon can miss a kill just before the end, and it also creates the
+  // file when the kernel kills a process of another container.
+  progress.oomKilled =
+    cause === undefined ? existsSync(join(bundleFolder(context, container.id), 'oom')) : cause !== 'none'
+  if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser)
+    progress.error = 'the node has no memory left for containers'
+}

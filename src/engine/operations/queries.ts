@@ -1,0 +1,43 @@
+/** Reads the state of containers. */
+import { conflict } from '../../shared/base/errors.ts'
+import { cgroupOf } from '../context.ts'
+import type { ContainerQueries } from '../contract.ts'
+import type { EngineParts } from '../parts.ts'
+import { countByState, listEndedTasks, listImageUsers } from '../queries/by-state.ts'
+import { readStats, readTaskCounters } from '../queries/counters.ts'
+import { briefInspect, inspectContainer } from '../queries/inspect.ts'
+import { Listing } from '../queries/listing.ts'
+import { listProcesses } from '../queries/top.ts'
+
+export function createContainerQueries({ context, execs, health, get }: EngineParts): ContainerQueries {
+  const listing = new Listing(context)
+  return {
+    list: async (options) => listing.list(options),
+    inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(get(reference))),
+    stats: async (reference) => readStats(context, get(reference)),
+    taskCounters: () => readTaskCounters(context),
+    events: (listener) => context.events.subscribe(listener),
+    imageUsers: (imageId) => listImageUsers(context, imageId),
+    probeCounts: () => health.counts,
+    endedTaskContainers: () => listEndedTasks(context),
+    counts: () => countByState(context),
+
+    async inspect(reference, options = {}) {
+      const container = get(reference)
+      return inspectContainer(
+        context,
+        container,
+        execs.running(container),
+        options.size ? await listing.sizeOf(container) : undefined,
+      )
+    },
+
+    async top(reference, psArguments) {
+      const container = get(reference)
+      if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
+      const result = await listProcesses(context.cgroups.processes(cgroupOf(context, container)), psArguments)
+      context.events.container(container, 'top')
+      return result
+    },
+  }
+}

@@ -1,0 +1,42 @@
+/** Creates the engine's parts, and connects them. */
+import type { EngineOptions } from './components.ts'
+import type { Container } from './container.ts'
+import type { EngineContext } from './context.ts'
+import { createContext } from './create-context.ts'
+import { ExecTable } from './io/exec.ts'
+import { LogForwarding } from './io/log-forwarding.ts'
+import { Ending } from './lifecycle/ending.ts'
+import { Eraser } from './lifecycle/eraser.ts'
+import { HealthMonitor } from './lifecycle/health-monitor.ts'
+import { Lifecycle } from './lifecycle/lifecycle.ts'
+import { findLink } from './network/links.ts'
+
+export interface EngineParts {
+  readonly context: EngineContext
+  readonly execs: ExecTable
+  readonly health: HealthMonitor
+  readonly forwarding: LogForwarding
+  readonly eraser: Eraser
+  readonly lifecycle: Lifecycle
+  readonly ending: Ending
+  /** Finds a container by its id, a prefix of it, its name or a link. @throws not-found */
+  readonly get: (reference: string) => Container
+}
+
+export function createEngineParts(options: EngineOptions): EngineParts {
+  const context = createContext(options, (id, exitCode) => {
+    const container = context.directory.find(id)
+    if (container) lifecycle.reportEnd(container, exitCode)
+    else context.exits.discard(id)
+  })
+  const execs = new ExecTable(context)
+  const health = new HealthMonitor(context)
+  health.runner = (container, command, limit, signal) => execs.probe(container, command, limit, signal)
+  const forwarding = new LogForwarding(context)
+  const eraser = new Eraser(context, execs, forwarding)
+  const lifecycle = new Lifecycle(context, { execs, health, forwarding, eraser })
+  const ending = new Ending(context, lifecycle, eraser)
+  const get = (reference: string): Container =>
+    findLink(context.directory, reference)?.target ?? context.directory.get(reference)
+  return { context, execs, health, forwarding, eraser, lifecycle, ending, get }
+}
