@@ -23,6 +23,23 @@ export const protobufPackage = "essaim.v1";
 
 /** The messages of the Control service's calls for backups. See docs/design/backups.md. */
 
+export const ImageNeed = {
+  /** RUNS - A service has it. The backup fails without it. */
+  RUNS: 0,
+  /** STANDBY - `service rollback` or the next build needs it. A restore of the cluster loads it. */
+  STANDBY: 1,
+  /** HISTORY - A kept release has it. It is loaded when a release asks for it. */
+  HISTORY: 2,
+} as const;
+
+export type ImageNeed = typeof ImageNeed[keyof typeof ImageNeed];
+
+export namespace ImageNeed {
+  export type RUNS = typeof ImageNeed.RUNS;
+  export type STANDBY = typeof ImageNeed.STANDBY;
+  export type HISTORY = typeof ImageNeed.HISTORY;
+}
+
 /** What the store says about backups. It is computed, not stored. */
 export interface BackupOverview {
   readonly settings:
@@ -34,6 +51,8 @@ export interface BackupOverview {
   readonly warnings: readonly string[];
   /** The store's clock. */
   readonly nowMs: number;
+  /** As in `Cluster`. */
+  readonly automationPaused: boolean;
 }
 
 /** Something that has or needs backups: the cluster's state, its images, or a volume. */
@@ -53,7 +72,7 @@ export interface BackupItem {
   readonly source:
     | VolumeSource
     | undefined;
-  /** Only for the images: those that services use. */
+  /** Only for the images: those that services and kept releases use. */
   readonly images: readonly ServiceImage[];
   /** When the next restore test is to start; 0 if there is none. */
   readonly testDueMs: number;
@@ -82,6 +101,7 @@ export interface VolumeSource {
 export interface ServiceImage {
   readonly reference: string;
   readonly registryAuth: string;
+  readonly need: ImageNeed;
 }
 
 /** Absent fields keep their value. */
@@ -101,7 +121,11 @@ export interface UpdateBackupsRequest {
   /** The target is new, so it has none of the listed backups. */
   readonly forgetBackups: boolean;
   readonly testsOff?: boolean | undefined;
-  readonly recoveryTimeMs?: number | undefined;
+  readonly recoveryTimeMs?:
+    | number
+    | undefined;
+  /** Ends `Cluster.automation_paused`. */
+  readonly resume: boolean;
 }
 
 /** The results of one job. They are stored in one transaction. */
@@ -226,7 +250,7 @@ export interface RecoveryPlan_RepositoryGroup {
 }
 
 function createBaseBackupOverview(): BackupOverview {
-  return { settings: undefined, readOnly: false, items: [], warnings: [], nowMs: 0 };
+  return { settings: undefined, readOnly: false, items: [], warnings: [], nowMs: 0, automationPaused: false };
 }
 
 export const BackupOverview = {
@@ -245,6 +269,9 @@ export const BackupOverview = {
     }
     if (message.nowMs !== 0) {
       writer.uint32(40).int64(message.nowMs);
+    }
+    if (message.automationPaused !== false) {
+      writer.uint32(560).bool(message.automationPaused);
     }
     return writer;
   },
@@ -291,6 +318,13 @@ export const BackupOverview = {
 
           message.nowMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 70:
+          if (tag !== 560) {
+            break;
+          }
+
+          message.automationPaused = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -312,6 +346,7 @@ export const BackupOverview = {
     message.items = object.items?.map((e) => BackupItem.fromPartial(e)) || [];
     message.warnings = object.warnings?.map((e) => e) || [];
     message.nowMs = object.nowMs ?? 0;
+    message.automationPaused = object.automationPaused ?? false;
     return message;
   },
 };
@@ -599,7 +634,7 @@ export const VolumeSource = {
 };
 
 function createBaseServiceImage(): ServiceImage {
-  return { reference: "", registryAuth: "" };
+  return { reference: "", registryAuth: "", need: 0 };
 }
 
 export const ServiceImage = {
@@ -609,6 +644,9 @@ export const ServiceImage = {
     }
     if (message.registryAuth !== "") {
       writer.uint32(18).string(message.registryAuth);
+    }
+    if (message.need !== 0) {
+      writer.uint32(24).int32(message.need);
     }
     return writer;
   },
@@ -634,6 +672,13 @@ export const ServiceImage = {
 
           message.registryAuth = reader.string();
           continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.need = reader.int32() as any;
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -650,6 +695,7 @@ export const ServiceImage = {
     const message = createBaseServiceImage() as any;
     message.reference = object.reference ?? "";
     message.registryAuth = object.registryAuth ?? "";
+    message.need = object.need ?? 0;
     return message;
   },
 };
@@ -666,6 +712,7 @@ function createBaseUpdateBackupsRequest(): UpdateBackupsRequest {
     forgetBackups: false,
     testsOff: undefined,
     recoveryTimeMs: undefined,
+    resume: false,
   };
 }
 
@@ -700,6 +747,9 @@ export const UpdateBackupsRequest = {
     }
     if (message.recoveryTimeMs !== undefined) {
       writer.uint32(80).int64(message.recoveryTimeMs);
+    }
+    if (message.resume !== false) {
+      writer.uint32(560).bool(message.resume);
     }
     return writer;
   },
@@ -781,6 +831,13 @@ export const UpdateBackupsRequest = {
 
           message.recoveryTimeMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 70:
+          if (tag !== 560) {
+            break;
+          }
+
+          message.resume = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -807,6 +864,7 @@ export const UpdateBackupsRequest = {
     message.forgetBackups = object.forgetBackups ?? false;
     message.testsOff = object.testsOff ?? undefined;
     message.recoveryTimeMs = object.recoveryTimeMs ?? undefined;
+    message.resume = object.resume ?? false;
     return message;
   },
 };

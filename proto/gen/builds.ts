@@ -118,6 +118,11 @@ export interface KeptImages_Nodes {
   readonly ids: readonly string[];
 }
 
+/** Those of `KeptImages.references` that no registry can have, and that no node has. */
+export interface LostImages {
+  readonly references: readonly string[];
+}
+
 export interface ImageTicketRequest {
   readonly nodeId: string;
   readonly digest: string;
@@ -1082,6 +1087,51 @@ export const KeptImages_Nodes = {
   fromPartial(object: DeepPartial<KeptImages_Nodes>): KeptImages_Nodes {
     const message = createBaseKeptImages_Nodes() as any;
     message.ids = object.ids?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseLostImages(): LostImages {
+  return { references: [] };
+}
+
+export const LostImages = {
+  encode(message: LostImages, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.references) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): LostImages {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseLostImages() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.references.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<LostImages>): LostImages {
+    return LostImages.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LostImages>): LostImages {
+    const message = createBaseLostImages() as any;
+    message.references = object.references?.map((e) => e) || [];
     return message;
   },
 };

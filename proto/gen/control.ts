@@ -39,6 +39,7 @@ import {
   ImageTicketRequest,
   ImageWork,
   KeptImages,
+  LostImages,
   OpenImageWork,
 } from "./builds.ts";
 import { ImageTicket, LogLine, LogOptions } from "./dispatcher.ts";
@@ -6345,6 +6346,15 @@ export const ControlService = {
     responseSerialize: (value: KeptImages) => Buffer.from(KeptImages.encode(value).finish()),
     responseDeserialize: (value: Buffer) => KeptImages.decode(value),
   },
+  recordLostImages: {
+    path: "/essaim.v1.Control/RecordLostImages",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: LostImages) => Buffer.from(LostImages.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => LostImages.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   issueImageTicket: {
     path: "/essaim.v1.Control/IssueImageTicket",
     requestStream: false,
@@ -7044,6 +7054,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   recordImageResult: handleUnaryCall<ImageResult, Empty>;
   getImageWork: handleUnaryCall<ImageStepRequest, ImageWork>;
   listKeptImages: handleUnaryCall<Empty, KeptImages>;
+  recordLostImages: handleUnaryCall<LostImages, Empty>;
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
   getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
   updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
@@ -7545,6 +7556,21 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: KeptImages) => void,
+  ): ClientUnaryCall;
+  recordLostImages(
+    request: LostImages,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordLostImages(
+    request: LostImages,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  recordLostImages(
+    request: LostImages,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   issueImageTicket(
     request: ImageTicketRequest,

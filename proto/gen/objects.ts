@@ -821,6 +821,8 @@ export interface Release {
   readonly lastLines?: string | undefined;
   readonly notes: readonly string[];
   readonly steps: readonly ReleaseStep[];
+  /** The images without a registry that no node has any more. */
+  readonly lostImages: readonly string[];
 }
 
 export interface ReleaseStep {
@@ -1613,7 +1615,11 @@ export interface Backup {
     | Backup_Stray
     | undefined;
   /** A deployer has asked for it. It does not take the place of the backups that the rule keeps. */
-  readonly extra?: boolean | undefined;
+  readonly extra?:
+    | boolean
+    | undefined;
+  /** The path of a symbolic link whose target is not UTF-8. restic does not save such a target correctly. */
+  readonly badLink?: string | undefined;
 }
 
 /** See `StrayData` in src/shared/base/volume-notices.ts. */
@@ -1953,7 +1959,11 @@ export interface Cluster {
     | AlertSettings
     | undefined;
   /** The current or last upgrade or reboot. */
-  readonly maintenance?: Maintenance | undefined;
+  readonly maintenance?:
+    | Maintenance
+    | undefined;
+  /** Set from a restore of the cluster until `essaim backup resume`. Git, image updates and schedules wait meanwhile. */
+  readonly automationPaused?: boolean | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -6951,6 +6961,7 @@ function createBaseRelease(): Release {
     lastLines: undefined,
     notes: [],
     steps: [],
+    lostImages: [],
   };
 }
 
@@ -7012,6 +7023,9 @@ export const Release = {
     }
     for (const v of message.steps) {
       ReleaseStep.encode(v!, writer.uint32(154).fork()).ldelim();
+    }
+    for (const v of message.lostImages) {
+      writer.uint32(562).string(v!);
     }
     return writer;
   },
@@ -7156,6 +7170,13 @@ export const Release = {
 
           message.steps.push(ReleaseStep.decode(reader, reader.uint32()));
           continue;
+        case 70:
+          if (tag !== 562) {
+            break;
+          }
+
+          message.lostImages.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7189,6 +7210,7 @@ export const Release = {
     message.lastLines = object.lastLines ?? undefined;
     message.notes = object.notes?.map((e) => e) || [];
     message.steps = object.steps?.map((e) => ReleaseStep.fromPartial(e)) || [];
+    message.lostImages = object.lostImages?.map((e) => e) || [];
     return message;
   },
 };
@@ -13464,6 +13486,7 @@ function createBaseBackup(): Backup {
     holeBytes: 0,
     stray: undefined,
     extra: undefined,
+    badLink: undefined,
   };
 }
 
@@ -13495,6 +13518,9 @@ export const Backup = {
     }
     if (message.extra !== undefined) {
       writer.uint32(72).bool(message.extra);
+    }
+    if (message.badLink !== undefined) {
+      writer.uint32(562).string(message.badLink);
     }
     return writer;
   },
@@ -13569,6 +13595,13 @@ export const Backup = {
 
           message.extra = reader.bool();
           continue;
+        case 70:
+          if (tag !== 562) {
+            break;
+          }
+
+          message.badLink = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13594,6 +13627,7 @@ export const Backup = {
       ? Backup_Stray.fromPartial(object.stray)
       : undefined;
     message.extra = object.extra ?? undefined;
+    message.badLink = object.badLink ?? undefined;
     return message;
   },
 };
@@ -16265,6 +16299,7 @@ function createBaseCluster(): Cluster {
     api: undefined,
     alerts: undefined,
     maintenance: undefined,
+    automationPaused: undefined,
   };
 }
 
@@ -16320,6 +16355,9 @@ export const Cluster = {
     }
     if (message.maintenance !== undefined) {
       Maintenance.encode(message.maintenance, writer.uint32(482).fork()).ldelim();
+    }
+    if (message.automationPaused !== undefined) {
+      writer.uint32(560).bool(message.automationPaused);
     }
     return writer;
   },
@@ -16456,6 +16494,13 @@ export const Cluster = {
 
           message.maintenance = Maintenance.decode(reader, reader.uint32());
           continue;
+        case 70:
+          if (tag !== 560) {
+            break;
+          }
+
+          message.automationPaused = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16514,6 +16559,7 @@ export const Cluster = {
     message.maintenance = (object.maintenance !== undefined && object.maintenance !== null)
       ? Maintenance.fromPartial(object.maintenance)
       : undefined;
+    message.automationPaused = object.automationPaused ?? undefined;
     return message;
   },
 };

@@ -175,6 +175,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /backups/remove',
   'POST /backups/restore',
   'POST /backups/restore-cluster',
+  'POST /backups/resume',
   'POST /swarm/volumes/{id}/update',
   'POST /swarm/volumes/{id}/failover',
   'GET /api',

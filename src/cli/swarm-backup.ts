@@ -7,6 +7,7 @@ import { createReadStream, readFileSync, statSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
+import { AUTOMATION_PAUSED_TEXT } from '../shared/base/restore-notices.ts'
 import type { CommandSpec, OptionValues } from './command.ts'
 import { writeOutput } from './output-file.ts'
 
@@ -92,6 +93,7 @@ export const restore: CommandSpec = {
       signal: cli.signal,
     })
     cli.stdout.write(`Swarm restored: current node (${nodeId}) is its only manager.\n`)
+    cli.stderr.write(`${AUTOMATION_PAUSED_TEXT}\n`)
     return 0
   },
 }

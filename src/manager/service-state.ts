@@ -39,6 +39,11 @@ export function isBeingReleased(view: ReadView, { spec }: Service): boolean {
     .some(({ origin, endedAtMs }) => origin !== ReleaseOrigin.SERVICES && endedAtMs === 0)
 }
 
+/** Returns true while git, image updates and schedules wait, because the cluster was restored from a backup. */
+export function isAutomationPaused(view: ReadView): boolean {
+  return view.cluster()?.automationPaused === true
+}
+
 export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {
   return spec?.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
 }

@@ -94,6 +94,7 @@ export class SimBuilds {
       clock,
       logger: silentLogger,
       control: {
+        peekBackups: async () => ({ items: [] }),
         nextImageStep: ask(ControlService.nextImageStep),
         recordImageResult: ask(ControlService.recordImageResult),
         issueImageTicket: () => Promise.resolve({ ticket: '' }),

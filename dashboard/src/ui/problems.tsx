@@ -25,7 +25,8 @@ function findHelp(
   if (Type === 'domain') return ['Open the routes', href('routes')]
   if (Type === 'user') return ['Open the keys', href('settings')]
   if (Type === 'alert') return ['Open the alerts', href('settings', '', { tab: 'alerts' })]
-  if (Kind === 'no-backup' || Kind === 'backup') return ['Open the backups', href('settings', '', { tab: 'backups' })]
+  if (['no-backup', 'backup', 'automation-paused'].includes(Kind))
+    return ['Open the backups', href('settings', '', { tab: 'backups' })]
   return undefined
 }
 

@@ -53,6 +53,11 @@ function describeHoles({ sizeBytes = 0, holeBytes = 0 }: Partial<Backup> = {}): 
   return `it has sparse files, whose holes a restore fills with zeros; that needs ${needed} of free space instead of ${used}`
 }
 
+function describeBadLink({ badLink }: Partial<Backup> = {}): string {
+  if (badLink === undefined) return ''
+  return `the target of the link ${badLink} is not UTF-8, so a restore may break this link and others like it; rename the target`
+}
+
 function toSubject({ repository, state, problem, dueMs }: BackupItem, Job: BackupActivity | null): BackupSubject {
   const { id = '', volume, backups = [], verifiedAtMs = 0, test } = repository ?? {}
   return {
@@ -67,7 +72,7 @@ function toSubject({ repository, state, problem, dueMs }: BackupItem, Job: Backu
     Verified: toTime(verifiedAtMs),
     Test: test ? { Time: toTime(test.atMs) ?? '', Kind: test.kind, Error: test.error } : null,
     Job,
-    Warning: describeHoles(backups.at(-1)),
+    Warning: [describeHoles(backups.at(-1)), describeBadLink(backups.at(-1))].filter(Boolean).join('; '),
     Backups: backups.map(({ snapshotId, timeMs, sizeBytes, dump, image }) => ({
       ID: snapshotId,
       Time: toTime(timeMs) ?? '',

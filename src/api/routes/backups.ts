@@ -62,6 +62,10 @@ export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
       await control.updateBackups(UpdateBackupsRequest.fromPartial({ enabled: false }), ctx.signal)
       ctx.empty(200)
     }),
+    post('resume', async (ctx) => {
+      await control.updateBackups(UpdateBackupsRequest.fromPartial({ resume: true }), ctx.signal)
+      ctx.empty(200)
+    }),
     post('key', async (ctx) => ctx.json(200, { RecoveryKey: (await withTarget(ctx, deps)).settings?.recoveryKey })),
     ...COMMANDS.map((command) => post(command, (ctx) => inTurn(ctx, () => run(ctx, deps, command)))),
     post('restore', (ctx) => restore(ctx, deps)),

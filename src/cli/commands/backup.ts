@@ -115,6 +115,16 @@ const disable: CommandSpec = {
   },
 }
 
+const resume: CommandSpec = {
+  name: 'resume',
+  help: 'Let git, image updates and schedules continue in a restored cluster',
+  async run(cli) {
+    await cli.client().json('POST', '/backups/resume')
+    cli.stdout.write('Git, image updates and schedules continue.\n')
+    return 0
+  },
+}
+
 const key: CommandSpec = {
   name: 'key',
   help: 'Show the recovery key',
@@ -340,7 +350,7 @@ async function restoreCluster(cli: Cli, options: OptionValues): Promise<number> 
 const backup: GroupSpec = {
   name: 'backup',
   help: 'Manage backups of volumes and of the cluster',
-  commands: [cancel, disable, enable, key, ls, now, restore, rm, test, verify],
+  commands: [cancel, disable, enable, key, ls, now, restore, resume, rm, test, verify],
 }
 
 export default [backup]

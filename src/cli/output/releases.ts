@@ -37,7 +37,7 @@ export const HISTORY_FIELDS: Fields<Release> = {
   User: ['USER', formatUser],
   Commit: ['COMMIT', ({ Commit = '' }) => Commit.replace(/^([\da-f]{8})[\da-f]+/, '$1')],
   Changes: ['CHANGES', summarizeChanges],
-  Result: ['RESULT', ({ State }) => State],
+  Result: ['RESULT', ({ State, LostImages }) => (LostImages ? `${State}, cannot return` : State)],
   Error: ['ERROR', ({ Error = '' }) => Error],
 }
 
@@ -50,6 +50,7 @@ export function formatRelease(release: Release): string {
     ...(Commit === undefined ? [] : [`Commit:   ${Commit}`]),
     ...(RollbackTo === undefined ? [] : [`Rollback: to release ${RollbackTo}`]),
     ...(Error === undefined ? [] : [`Error:    ${Error}`]),
+    ...(release.LostImages ?? []).map((image) => `Lost:     no node and no backup has ${image}`),
     ...Notes.map((note) => `Note:     ${note}`),
   ]
   return [toLines(head), formatChanges(Changes), toLines(Steps.map((step) => formatStep(step, Steps)))]

@@ -116,10 +116,14 @@ export async function deployFromGit(cli: Cli, stack: string, options: OptionValu
   return await change(cli, stack, { ...(await readUpdate(cli, options)), Redeploy: true }, options)
 }
 
+const UNTIL_RESUMED = 'until an admin runs "essaim backup resume", because the cluster was restored'
+
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
   let git = await cli.client().json<StackGit>('POST', gitPath(stack), { body })
   const deploys = isDue(git, stack) && options['detach'] !== true
+  if (deploys && git.Paused === true)
+    throw failedPrecondition('automation-paused', `the settings are stored, but nothing is deployed ${UNTIL_RESUMED}`)
   if (deploys) git = await announceWait(cli.stderr, 'Reading the repository', awaitCommit(cli, stack))
   if (options['quiet'] !== true || git.Error !== undefined) cli.stdout.write(formatSettings(git))
   return deploys ? await showOutcome(cli, git, stack, options) : 0
@@ -168,6 +172,7 @@ function formatSettings(git: StackGit): string {
   const { Previews: previews } = git
   const lines = {
     Repository: git.URL + (git.Branch && `#${git.Branch}`),
+    Paused: git.Paused === true ? UNTIL_RESUMED : '',
     'Compose files': git.Files.join(', '),
     Rights: git.AdminRights ? "an admin's" : `those of "essaim stack grant ${git.Stack}"`,
     'Deploy key': git.DeployKey,

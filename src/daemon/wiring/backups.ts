@@ -30,6 +30,7 @@ const JOBS_TIMEOUT_MS = 2_000
 const CALLS = [
   'backup.save',
   'backup.save-image',
+  'backup.restore-image',
   'backup.restore',
   'backup.command',
   'backup.test',

@@ -21,6 +21,7 @@ import { restoreVolume, saveImage, saveVolumes, type BackupNodeComponents } from
 import { recoverCluster, type RecoveryComponents } from './recovery.ts'
 import { testRestore } from './restore-test.ts'
 import { RestoreServer, restoreVolumes } from './restores.ts'
+import { restoreImage } from './saved-images.ts'
 import { enableBackups } from './settings.ts'
 
 export type BackupComponents = CoordinatorComponents & BackupNodeComponents & RecoveryComponents
@@ -42,6 +43,7 @@ export function createBackups(components: BackupComponents) {
   const calls: { readonly [Name in BackupCall]: CallHandler<Name> } = {
     'backup.save': (request, context) => saveVolumes(components, request, context),
     'backup.save-image': (request, context) => saveImage(components, request, context),
+    'backup.restore-image': ({ reference }, { signal }) => restoreImage(components, reference, signal).then(() => ({})),
     'backup.test': (request, context) => testRestore(components, request, context),
     'backup.test-plan': async ({ token }, { caller }) => coordinator.permits.readPlan(token, caller.nodeId),
     'backup.jobs': async () => coordinator.listJobs(),

@@ -1,5 +1,6 @@
 /** The jobs of the coordinator. Each reads the overview when it starts, and stores its results when it ends. */
 import {
+  ImageNeed,
   RestoreTestPlan,
   type BackupItem,
   type BackupOverview,
@@ -8,6 +9,7 @@ import {
 } from '../../../proto/gen/backup.ts'
 import { Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import {
@@ -133,6 +135,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     sizes,
     holes = [],
     strays = [],
+    badLinks = [],
     capturedAfterMs,
   } = await peers.call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
     throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
@@ -148,6 +151,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
       sizeBytes,
       holeBytes,
       stray: toStray(strays[index]),
+      badLink: badLinks[index] ? toReason(badLinks[index]) : undefined,
       dump: part.source?.dumpCommand !== '',
     }
     results.push(saved(repositoryOf(part).id, { ...fields, snapshotId: await commit(part.gateway) }))
@@ -203,7 +207,7 @@ export async function saveState(job: BackupJob): Promise<void> {
   })
 }
 
-/** Saves each image of a service that no registry offers, once. */
+/** Saves each image of a service or a kept release that no registry offers, once. */
 export async function saveImages(job: BackupJob): Promise<void> {
   const item = findItem(job.overview, IMAGES)
   const repository = repositoryOf(item)
@@ -211,7 +215,10 @@ export async function saveImages(job: BackupJob): Promise<void> {
   const failures: string[] = []
   for (const image of item?.images ?? []) {
     if (kept.includes(image.reference) || (await isInRegistry(job, image))) continue
-    await saveImage(job, image.reference).catch((error: unknown) => failures.push(messageOf(error)))
+    await saveImage(job, image.reference).catch((error: unknown) => {
+      // Nobody can bring back the lost image of an old release, so it must not make every backup fail.
+      if (image.need === ImageNeed.RUNS || !hasCode(error, 'no-such-image')) failures.push(messageOf(error))
+    })
     job.signal.throwIfAborted()
   }
   if (failures.length > 0) throw failedPrecondition('image-not-saved', failures.join('; '))
@@ -221,6 +228,7 @@ export async function saveImages(job: BackupJob): Promise<void> {
 async function isInRegistry(job: BackupJob, { reference, registryAuth }: ServiceImage): Promise<boolean> {
   const { images, offeredAtMs, overview } = job
   for (const [known, atMs] of offeredAtMs) if (overview.nowMs - atMs > REGISTRY_PERIOD_MS) offeredAtMs.delete(known)
+  if (reference.startsWith(BUILT_PREFIX)) return false
   if (offeredAtMs.has(reference)) return true
   const signal = AbortSignal.any([job.signal, AbortSignal.timeout(REGISTRY_TIMEOUT_MS)])
   try {

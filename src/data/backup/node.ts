@@ -1,11 +1,12 @@
 /** The work that any node does: it saves its volumes and images, and restores volumes. */
 import assert from 'node:assert/strict'
+import { isUtf8 } from 'node:buffer'
 import { DumpReader } from '../../../proto/gen/backup.ts'
 import { failedPrecondition, hasClass, unavailable } from '../../shared/base/errors.ts'
 import type { StrayData } from '../../shared/base/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
-import { walk } from '../../runtime/tree/index.ts'
+import { readLink, walk } from '../../runtime/tree/index.ts'
 import { claimSpace, copyFolder } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { captureVolumes, requireVolume, type CaptureComponents } from './capture.ts'
@@ -53,9 +54,11 @@ export async function saveVolumes(
       ? restic.saveStream(readDump(components, { ...dump, maxSilenceMs }, signal), name)
       : restic.saveFolder(capture?.folders.get(name) ?? '', name))
   }
-  const holes = await Promise.all(volumes.map(({ name }) => measureHoles(capture?.folders.get(name))))
+  const flaws = await Promise.all(volumes.map(({ name }) => findFlaws(capture?.folders.get(name))))
+  const holes = flaws.map(({ holeBytes }) => holeBytes)
+  const badLinks = flaws.map(({ badLink }) => badLink)
   const strays = await Promise.all(volumes.map(async ({ name, dump }) => (dump ? null : findStray(components, name))))
-  return { sizes, holes, strays, capturedAfterMs }
+  return { sizes, holes, badLinks, strays, capturedAfterMs }
 }
 
 /** Returns data that a running container writes beside this volume, instead of into it. */
@@ -70,14 +73,18 @@ async function findStray({ disk, engine }: BackupNodeComponents, name: string): 
   return null
 }
 
-/** restic 0.14 restores holes as zeros. */
-async function measureHoles(folder: string | undefined): Promise<number> {
-  let bytes = 0
+/** restic 0.14 restores holes as zeros. In the target of a link, it replaces the bytes that are not UTF-8. */
+async function findFlaws(
+  folder: string | undefined,
+): Promise<{ readonly holeBytes: number; readonly badLink: string }> {
+  let holeBytes = 0
+  let badLink = ''
   if (folder !== undefined)
-    await walk(folder, (_path, stats) => {
-      if (stats.isFile()) bytes += Math.max(0, stats.size - stats.blocks * 512)
+    await walk(folder, (path, stats, { fd }) => {
+      if (stats.isFile()) holeBytes += Math.max(0, stats.size - stats.blocks * 512)
+      if (stats.isSymbolicLink() && !isUtf8(readLink(fd))) badLink ||= path
     })
-  return Math.min(bytes, Number.MAX_SAFE_INTEGER)
+  return { holeBytes: Math.min(holeBytes, Number.MAX_SAFE_INTEGER), badLink }
 }
 
 /** Serves `backup.save-image`. @throws not-found `no-such-image` */

@@ -1,6 +1,6 @@
 /** `essaim backup restore --cluster`: brings a cluster back from its target. Each step can be repeated. */
-import { StartRestoreRequest, UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
-import { NodeState, type Backup, type BackupRepository } from '../../../proto/gen/objects.ts'
+import { ImageNeed, StartRestoreRequest, UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
+import { NodeState, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import {
@@ -11,19 +11,18 @@ import {
   notFound,
   permissionDenied,
 } from '../../shared/base/errors.ts'
-import type { ImageService } from '../../runtime/image/index.ts'
-import { findItem, repositoryOf } from './jobs.ts'
+import { AUTOMATION_PAUSED_TEXT } from '../../shared/base/restore-notices.ts'
 import type { RestoreParameters } from './contract.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
+import { restoreImages, type SavedImageComponents } from './saved-images.ts'
 import { chooseState, withStateFile, type SavedState } from './saved-states.ts'
-import { IMAGES, STATE, TargetSession } from './session.ts'
+import { STATE, TargetSession } from './session.ts'
 import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
 import { checkReachable, parseTargetAddress } from './target/index.ts'
 
-export interface RecoveryComponents extends RestoreComponents {
+export interface RecoveryComponents extends RestoreComponents, SavedImageComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
-  readonly images: Pick<ImageService, 'load' | 'resolve' | 'tag'>
   /** Returns the lists of backups in a file of `essaim swarm snapshot`. */
   readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
 }
@@ -42,7 +41,7 @@ export async function* recoverCluster(
   if (!isContinued) yield await restoreState(components, request, signal)
   const atMs = await useTarget(components, request, signal)
   if (atMs !== 0) await listAllBackups(components, signal)
-  yield* restoreImages(components, signal)
+  yield* restoreImages(components, ImageNeed.RUNS, signal)
   await untilReady(components, signal)
   const plan = await control.getRecoveryPlan({}, signal)
   if (isContinued && request.atMs !== 0 && plan.groups.length === 0)
@@ -61,11 +60,13 @@ export async function* recoverCluster(
       yield { Missing: messageOf(error) }
     }
   }
+  yield* restoreImages(components, ImageNeed.STANDBY, signal)
   for (const name of plan.withoutBackup)
     yield {
       Warning: `volume ${name} has no backup, so its tasks wait; "essaim volume rm --force ${name}" lets them start empty`,
     }
   for (const text of plan.unmetConstraints) yield { Warning: text }
+  if ((await control.getBackups({}, signal)).automationPaused) yield { Warning: AUTOMATION_PAUSED_TEXT }
 }
 
 /** Only reads the target. The restored store marks the cluster as read-only by itself: see `countRestores`. */
@@ -153,49 +154,6 @@ async function useTarget(
     request.URL === undefined ? undefined : await locate(components, await toTarget(request, settings?.target), signal)
   await control.updateBackups(UpdateBackupsRequest.fromPartial({ target, recoveryTimeMs }), signal)
   return recoveryTimeMs
-}
-
-async function* restoreImages(components: RecoveryComponents, signal: AbortSignal): AsyncGenerator<RecoveryMessage> {
-  const { control, images, workspace } = components
-  const overview = await control.getBackups({}, signal)
-  const item = findItem(overview, IMAGES)
-  const { target, recoveryKey = '' } = overview.settings ?? {}
-  const { backups, failure } = repositoryOf(item)
-  if (failure) yield { Warning: `some images had no backup: ${failure.reason}` }
-  const needed = backups.filter(
-    ({ image }) => item?.images.some(({ reference }) => reference === image) && !has(images, image),
-  )
-  if (target === undefined || needed.length === 0) return
-  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
-  for (const backup of needed) {
-    const name = backup.image.split('@')[0] ?? ''
-    yield await loadImage(images, session, backup, signal).then(
-      () => ({ Restored: `image ${name}` }),
-      (error: unknown) => ({ Missing: `cannot restore the image ${name}: ${messageOf(error)}` }),
-    )
-  }
-}
-
-async function loadImage(
-  images: RecoveryComponents['images'],
-  session: TargetSession,
-  backup: Backup,
-  signal: AbortSignal,
-) {
-  await session.withRestic(IMAGES, 'read', (restic) =>
-    restic.restoreStream(backup.snapshotId, (archive) => images.load(archive, { signal })),
-  )
-  // The archive of an image that was saved by its digest has no name.
-  const name = backup.image.split('@')[0] ?? ''
-  if (!has(images, name)) await images.tag(images.resolve(backup.image).id, name)
-}
-
-function has(images: RecoveryComponents['images'], reference: string): boolean {
-  try {
-    return images.resolve(reference).id !== ''
-  } catch {
-    return false
-  }
 }
 
 async function untilReady({ clock, control, nodeId }: RecoveryComponents, signal: AbortSignal): Promise<void> {

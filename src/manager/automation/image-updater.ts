@@ -4,7 +4,7 @@ import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Cleanup } from '../round-loop.ts'
-import { containerOf, isBeingReleased, nextSpecVersion } from '../service-state.ts'
+import { containerOf, isAutomationPaused, isBeingReleased, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
@@ -47,6 +47,7 @@ export class ImageUpdater extends PolicyLoop {
   }
 
   protected prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide {
+    if (this.store.view(isAutomationPaused)) return (service) => service
     for (const [id, { specVersion }] of this.#checks)
       if (this.store.view((view) => view.get('service', id))?.specVersion !== specVersion) this.#checks.delete(id)
     // Start with the service that has waited longest, so that a slow registry cannot block the other checks.

@@ -4,7 +4,7 @@
  */
 import { MAX_RUNS_AT_ONCE } from '../../shared/base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { effectiveMode, nextSpecVersion } from '../service-state.ts'
+import { effectiveMode, isAutomationPaused, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
@@ -52,7 +52,7 @@ function decideSchedule(service: Scheduled, policy: SchedulePolicy, view: ReadVi
   const { schedule } = service
   const planned = (): Scheduled => withSchedule(service, { nextRunMs: policy.times.after(nowMs), plannedAtMs: nowMs })
   if (schedule.nextRunMs === 0 || wasSetBack(schedule, policy.times, nowMs)) return planned()
-  if (nowMs >= schedule.nextRunMs) return maybeRun(planned(), policy, view, nowMs)
+  if (nowMs >= schedule.nextRunMs && !isAutomationPaused(view)) return maybeRun(planned(), policy, view, nowMs)
   if (!schedule.running || unfinishedRuns(service, view).has(service.jobStatus?.iteration ?? 0)) return service
   return withSchedule(service, { running: false })
 }

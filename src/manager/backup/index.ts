@@ -29,6 +29,7 @@ import { parseRetention, RETENTION } from './retention.ts'
 import { findTestedServices } from './tests.ts'
 
 export { dropCopies, findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from './copies.ts'
+export { hasImageBackup } from './images.ts'
 export { computeOverview, isReadOnly, summarizeBackups, toBackupFacts } from './overview.ts'
 export { checkBackupLabels } from './policy.ts'
 
@@ -58,7 +59,8 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
         const cluster = view.cluster()
         if (request.testsOff === true) requireLevel(levelOf(view), RESTORE_TESTS_LEVEL, 'tests can be turned off')
         const backup = changeSettings(view, request, store.clock.wallMs())
-        if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup })
+        const automationPaused = request.resume ? undefined : cluster?.automationPaused
+        if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup, automationPaused })
       })
       const forgotten = request.forgetBackups ? store.view((view) => [...view.list('backupRepository')]) : []
       // One transaction for all could exceed the store's limits.

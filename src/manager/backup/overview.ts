@@ -1,19 +1,13 @@
 /** Computes what is backed up when. Pure. */
-import { BackupItem, VolumeSource, type BackupOverview, type ServiceImage } from '../../../proto/gen/backup.ts'
-import {
-  BackupRepository,
-  BackupSettings,
-  MountType,
-  NodeState,
-  TaskState,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
+import { BackupItem, VolumeSource, type BackupOverview } from '../../../proto/gen/backup.ts'
+import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
 import { RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { formatStrayData } from '../../shared/base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
+import { listNeededImages } from './images.ts'
 import { countRestores } from './state/index.ts'
-import { containerOf } from '../service-state.ts'
+import { isAutomationPaused } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {
   DEFAULT_KEEP,
@@ -103,6 +97,7 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
   return {
     settings,
     readOnly,
+    automationPaused: isAutomationPaused(view),
     nowMs,
     items: items.map((item) => ({
       ...item,
@@ -122,6 +117,7 @@ export function toBackupFacts(view: ReadView, items: readonly BackupItem[]): Bac
   return {
     settings,
     readOnly,
+    automationPaused: isAutomationPaused(view),
     items,
     uncovered,
     shadowed: services.flatMap((service) => findShadowed(view, service) ?? []),
@@ -146,21 +142,8 @@ function clusterItems(facts: Facts, volumes: readonly BackupItem[]): readonly Ba
     : idleItem(repository, facts.isActive ? 'ok' : 'off')
   return [
     { ...state, dueMs: isDue ? Math.min(state.dueMs, nowMs) : state.dueMs },
-    { ...images, images: serviceImages(view) },
+    { ...images, images: listNeededImages(view) },
   ]
-}
-
-export function serviceImages(view: ReadView): readonly ServiceImage[] {
-  const images = [...view.list('service')].flatMap(({ spec }) => {
-    const { image = '', registryAuth = '', mounts = [] } = containerOf(spec) ?? {}
-    const mounted = mounts.filter(({ type }) => type === MountType.IMAGE)
-    return [
-      { reference: image, registryAuth },
-      ...mounted.map(({ source }) => ({ reference: source, registryAuth: '' })),
-    ]
-  })
-  const withAuthLast = images.toSorted((left, right) => left.registryAuth.length - right.registryAuth.length)
-  return [...new Map(withAuthLast.map((image) => [image.reference, image])).values()]
 }
 
 function volumeItems(facts: Facts): readonly BackupItem[] {

@@ -1,7 +1,7 @@
 /** Stores the results of backups, and applies the retention rules. Pure. */
 import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
-import { RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { RESTORE_TESTS_LEVEL, WHOLE_RESTORES_LEVEL } from '../../shared/base/feature-level.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import {
@@ -13,7 +13,8 @@ import {
   STATE_REPOSITORY,
   usersOf,
 } from './coverage.ts'
-import { serviceImages, settingsOf, storedRepository } from './overview.ts'
+import { listNeededImages } from './images.ts'
+import { settingsOf, storedRepository } from './overview.ts'
 import { selectKept, withHourly, type RetentionRule } from './retention.ts'
 
 /** Beyond this, the oldest stay at the target for ever. It happens if the target never allows a deletion. */
@@ -23,6 +24,8 @@ const MOST_LOST = 500
 
 export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
   if (outcome === undefined) return
+  if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL)
+    outcome = { ...outcome, value: { ...outcome.value, badLink: undefined } }
   if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < RESTORE_TESTS_LEVEL)
     outcome = { ...outcome, value: { ...outcome.value, holeBytes: 0, stray: undefined } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
@@ -106,9 +109,9 @@ function keepOnly(repository: BackupRepository, kept: readonly Backup[]): Backup
   return { ...repository, backups: kept, expired: [...repository.expired, ...dropped].slice(-MOST_EXPIRED) }
 }
 
-/** Keeps an image while a service uses it, or a kept backup of the state is from the time of its use. */
+/** Keeps an image while a service or a kept release uses it, or a kept backup of the state is from the time of its use. */
 function withNeededImages(view: ReadView, nowMs: number): BackupRepository {
-  const used = new Set(serviceImages(view).map(({ reference }) => reference))
+  const used = new Set(listNeededImages(view).map(({ reference }) => reference))
   const states = storedRepository(view, STATE_REPOSITORY).backups
   const stored = storedRepository(view, IMAGE_REPOSITORY)
   const backups = stored.backups.map((backup) => (used.has(backup.image) ? { ...backup, recordedAtMs: nowMs } : backup))

@@ -69,6 +69,8 @@ export interface StackGit {
   readonly Error?: string
   /** Why the forge has refused the last commit status. */
   readonly StatusError?: string
+  /** The cluster was restored, and reads no repository until `essaim backup resume`. */
+  readonly Paused?: boolean
   /** The services that somebody has changed by hand since the last release from git. */
   readonly Drift: readonly string[]
   readonly Previews?: PreviewOptions

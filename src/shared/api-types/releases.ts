@@ -220,6 +220,8 @@ export interface Release {
   readonly FailedTask?: string
   /** The end of that log. It is kept here, because going back may remove the task. */
   readonly LastLines?: readonly string[]
+  /** Its images that neither a reachable node nor a backup has. A rollback to it would fail. */
+  readonly LostImages?: readonly string[]
   /** Sentences about the result: a database that stays, migrations that have run, too few requests to judge by. */
   readonly Notes: readonly string[]
   readonly Changes: readonly ReleaseChange[]

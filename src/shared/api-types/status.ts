@@ -25,6 +25,7 @@ export type ProblemKind =
   | 'certificate'
   | 'backup'
   | 'no-backup'
+  | 'automation-paused'
   | 'volume'
   | 'copy-lags'
   | 'key-expiry'

@@ -58,6 +58,9 @@ export const RESTORE_TESTS_LEVEL = 7
 /** Needed for `Cluster.maintenance`, `Node.eviction`, and the spec's `encrypt_overlays` and `repository`. */
 export const MAINTENANCE_LEVEL = 7
 
+/** Needed for `Release.lost_images`, `Backup.bad_link` and `Backup.origin`, which an earlier build drops. */
+export const WHOLE_RESTORES_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

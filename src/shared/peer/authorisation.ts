@@ -82,6 +82,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     RecordImageResult: CONTROL,
     GetImageWork: reading(CONTROL),
     ListKeptImages: reading(CONTROL),
+    RecordLostImages: CONTROL,
     IssueImageTicket: LOCAL,
   },
   variables: {

@@ -1,5 +1,6 @@
 /** Finds backups that fail or are late, and data that has none. */
 import type { BackupItem } from '../../../proto/gen/backup.ts'
+import { AUTOMATION_PAUSED } from '../base/restore-notices.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { BackupFacts, ShadowedData, UncoveredData } from './facts.ts'
 import {
@@ -12,7 +13,12 @@ import {
 } from './finding.ts'
 
 export function findBackupProblems(facts: BackupFacts): readonly ProblemFinding[] {
-  return [...facts.shadowed.map(toShadowed), ...findMissingBackups(facts)]
+  return [...facts.shadowed.map(toShadowed), ...findMissingBackups(facts), ...findPause(facts)]
+}
+
+function findPause({ automationPaused }: BackupFacts): readonly ProblemFinding[] {
+  if (automationPaused !== true) return []
+  return [createFinding('automation-paused', 'automation', { subject: CLUSTER, ...AUTOMATION_PAUSED })]
 }
 
 /** This is reported also while backups are off, because an ordinary update loses the data. */

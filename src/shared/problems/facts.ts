@@ -100,6 +100,7 @@ export interface Competitor {
 export interface BackupFacts {
   readonly settings: BackupSettings
   readonly readOnly: boolean
+  readonly automationPaused?: boolean
   readonly items: readonly BackupItem[]
   readonly uncovered: readonly UncoveredData[]
   readonly shadowed: readonly ShadowedData[]

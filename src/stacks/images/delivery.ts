@@ -66,6 +66,29 @@ export async function askWhoHas(
 const holdersIn = (answers: ReadonlyMap<string, boolean>): readonly string[] =>
   [...answers].flatMap(([nodeId, has]) => (has ? [nodeId] : []))
 
+/** Like `askWhoHas`. If no node has the image, a manager first loads it from its backup, if there is one. */
+export async function locateImage(
+  parts: ImageParts,
+  reference: string,
+  nodeIds: readonly string[],
+  signal: AbortSignal,
+): Promise<ReadonlyMap<string, boolean>> {
+  const answers = await askWhoHas(parts, reference, nodeIds, signal)
+  if (holdersIn(answers).length > 0) return answers
+  try {
+    const { settings, items } = await parts.control.peekBackups({}, signal)
+    if (!items.some(({ repository }) => repository?.backups.some(({ image }) => image === reference))) return answers
+    const managerId = settings?.target?.nodeId || parts.nodeId()
+    await parts.peers.call(managerId, 'backup.restore-image', { reference }, { signal, timeoutMs: Infinity })
+    return new Map(answers).set(managerId, true)
+  } catch (error) {
+    signal.throwIfAborted()
+    // A registry may have the image by now. And the error may quote the backup target, which deployers must not see.
+    parts.logger.warn({ image: reference, reason: messageOf(error) }, 'cannot load an image from its backup')
+    return answers
+  }
+}
+
 /** Returns the nodes to fetch from. If none says that it has the image, one that was too busy to answer may have it. */
 export function chooseSources(asked: readonly string[], answers: ReadonlyMap<string, boolean>): readonly string[] {
   const holders = holdersIn(answers)
@@ -120,7 +143,7 @@ export async function deliver(parts: ImageParts, { images }: DeliveryStep, signa
   }
   const deliveries = [...Map.groupBy(images, ({ reference }) => reference)].map(async ([reference, uses]) => {
     const asked = new Set([...uses.flatMap(({ nodeIds }) => nodeIds), ...parts.peers.managers()])
-    const answers = await askWhoHas(parts, reference, [...asked], signal)
+    const answers = await locateImage(parts, reference, [...asked], signal)
     await Promise.all(uses.map((use) => deliverOne(use, answers)))
   })
   await Promise.all(deliveries)

@@ -21,6 +21,9 @@ export interface KeepPlan {
 
 const COPIES = 2
 
+/** Returns true for an image that the cluster has built, or a deployer has loaded. */
+export const hasNoRegistry = (reference: string): boolean => /^[^/]+\.invalid\//.test(reference)
+
 /**
  * Chooses two nodes for an image. If no registry can have it, one of them is a manager, because a task fetches images only
  * from managers and from the nodes on its networks. Nodes that protect the image already come first, so the choice lasts.
@@ -39,7 +42,7 @@ export function planKeepers(
   const digest = reference.split('@')[1] ?? ''
   const rank = ({ pulled, kept, isManager }: ImageInventory): number =>
     4 * Number(!isOwn && pulled.has(digest)) + 2 * Number(isManager) + Number(kept.has(digest))
-  const isOwn = /^[^/]+\.invalid\//.test(reference)
+  const isOwn = hasNoRegistry(reference)
   const holders = nodes.filter(({ digests }) => digests.has(digest)).sort((a, b) => rank(b) - rank(a))
   const isPulled = !isOwn && holders[0]?.pulled.has(digest) === true
   const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)

@@ -6,7 +6,7 @@ import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
 import type { ImageParts } from './parts.ts'
 import { copyImage, digestIn } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
-import { findObsolete, planKeepers, type KeepPlan, type ImageInventory } from './keep-plan.ts'
+import { findObsolete, hasNoRegistry, planKeepers, type ImageInventory, type KeepPlan } from './keep-plan.ts'
 
 interface Inventory extends ImageInventory {
   readonly builtTags: readonly string[]
@@ -46,7 +46,14 @@ export class Keeper {
       if (isConcerned || node.isManager) await this.#order(node.nodeId, order, signal)
     })
     await Promise.all(orders)
+    await this.#recordLosses(kept.references, nodes, signal)
     for (const plan of plans) for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
+  }
+
+  /** The next round corrects the record for an image that has returned, or that was built after the nodes had answered. */
+  async #recordLosses(references: readonly string[], nodes: readonly Inventory[], signal: AbortSignal): Promise<void> {
+    const isLost = (reference: string): boolean => nodes.every(({ digests }) => !digests.has(digestIn(reference)))
+    await this.#parts.control.recordLostImages({ references: references.filter(hasNoRegistry).filter(isLost) }, signal)
   }
 
   async #askNodes(signal: AbortSignal): Promise<readonly Inventory[]> {

@@ -8,7 +8,7 @@ import { listSourceImages } from '../../engine/build/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import { parseReference } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
-import { askWhoHas, copyImage, chooseSources, toSource, waitForSpareCopies } from './delivery.ts'
+import { askWhoHas, chooseSources, copyImage, locateImage, toSource, waitForSpareCopies } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { computeLimits } from './limits.ts'
 
@@ -68,7 +68,7 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
       const reference = await findBase(parts, build, name, registryAuth)
       // A manager with a full disk takes no copies, but it has the images that were loaded there.
       const asked = [...parts.peers.managers(), ...keeperIds].slice(0, MAX_NODES_ASKED)
-      const nodeIds = chooseSources(asked, await askWhoHas(parts, reference, asked, signal))
+      const nodeIds = chooseSources(asked, await locateImage(parts, reference, asked, signal))
       sources.set(name, await toSource(parts, node.id, { reference, registryAuth, nodeIds }, signal))
     }
   } catch (error) {

@@ -8,14 +8,21 @@ import { ActionButton, ActionDialog, Ago, Command, Copyable, Empty, Facts, Field
 import { Loaded, Notice, Problems, Section } from '../../ui/index.ts'
 import { toFlags, useForm } from './form.ts'
 
+const PROBLEM_KINDS: readonly string[] = ['backup', 'no-backup', 'automation-paused']
+
 export function Backups() {
   const status = useLive<BackupStatus>('/backups')
-  const problems = useStatus().data?.Problems.filter(({ Kind }) => Kind === 'backup' || Kind === 'no-backup') ?? []
+  const problems = useStatus().data?.Problems.filter(({ Kind }) => PROBLEM_KINDS.includes(Kind)) ?? []
   const [action] = useParam('action')
   const [recoveryKey, setRecoveryKey] = useState<string>()
   const isOn = status.data?.Enabled ?? false
   const actions = (
     <>
+      {problems.some(({ Kind }) => Kind === 'automation-paused') && (
+        <ActionButton action="resume" role="admin">
+          Resume
+        </ActionButton>
+      )}
       {isOn && (
         <ActionButton action="disable" role="admin" class="quiet">
           Turn off
@@ -39,6 +46,15 @@ export function Backups() {
       <Problems problems={problems} />
       <Loaded live={status}>{(data) => <Settings status={data} />}</Loaded>
       {action === 'enable' && status.data && <Enable status={status.data} onKey={setRecoveryKey} />}
+      {action === 'resume' && (
+        <ActionDialog
+          title="Resume git, image updates and schedules"
+          confirm="Resume"
+          command="essaim backup resume"
+          loses="Each stack gets its newest commit and images. If one of them has destroyed data, revert it first."
+          run={() => api.post('/backups/resume')}
+        />
+      )}
       {action === 'disable' && (
         <ActionDialog
           title="Turn off backups"

@@ -9,7 +9,7 @@
  * - Before creating a backup, the caller must confirm with a majority that this manager has all acknowledged changes
  *   (`readIndex`).
  */
-import type { BackupRepository } from '../../../../proto/gen/objects.ts'
+import { StoreTransaction, type BackupRepository, type StoreAction } from '../../../../proto/gen/objects.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import type { Member } from '../../raft/contract.ts'
 import { openNodeDisk, type Disk } from '../../raft/log/index.ts'
@@ -40,13 +40,28 @@ export async function readRepositories(key: string, file: AsyncIterable<Uint8Arr
   return found
 }
 
-/** Writes the snapshot to an empty Raft folder `dir`. See `writeRestoredSnapshot`. */
+/** Writes the snapshot to an empty Raft folder `dir`, with git, image updates and schedules paused. See `writeRestoredSnapshot`. */
 export async function writeRestoredLog(
   components: { readonly random: Random },
   { dir, ...place }: { readonly dir: string; readonly key: Uint8Array; readonly self: Member },
   backup: OpenedBackup,
 ): Promise<void> {
-  await writeRestoredSnapshot(components, { ...place, disk: await openNodeDisk(dir) }, backup)
+  const chunks = pauseAutomation(backup.chunks)
+  await writeRestoredSnapshot(components, { ...place, disk: await openNodeDisk(dir) }, { ...backup, chunks })
+}
+
+/** Sets the pause in the snapshot itself. A later transaction would come too late for the loops, or never after a crash. */
+async function* pauseAutomation(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  for await (const chunk of chunks) {
+    const { featureLevel, actions } = StoreTransaction.decode(chunk)
+    const hasCluster = actions.some(({ target }) => target?.$case === 'cluster')
+    yield hasCluster ? StoreTransaction.encode({ featureLevel, actions: actions.map(withPause) }).finish() : chunk
+  }
+}
+
+function withPause(action: StoreAction): StoreAction {
+  if (action.target?.$case !== 'cluster') return action
+  return { ...action, target: { $case: 'cluster', value: { ...action.target.value, automationPaused: true } } }
 }
 
 /**

@@ -6,7 +6,7 @@ import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
 import type { GitFacts } from '../../../shared/problems/index.ts'
 import { contentOf, isInProgress, isSameVersion, listReleases, listServices, specLeftBy } from '../releases/records.ts'
 import { replicasOf, runsOnce, withContainer } from '../releases/specs.ts'
-import { containerOf } from '../../service-state.ts'
+import { containerOf, isAutomationPaused } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { isPreview } from './branches.ts'
 import { formatFingerprint } from './deploy-key.ts'
@@ -27,6 +27,7 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
     ...(deploys && { WebhookPath: `${WEBHOOK_PATH}${source.webhookId}/${source.webhookToken}` }),
     ...(error && { Error: error }),
     ...(statusError && { StatusError: statusError }),
+    ...(isAutomationPaused(view) && { Paused: true }),
     Drift: findDrift(view, source),
     ...(previews && {
       Previews: {

@@ -9,8 +9,10 @@ import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { invalidArgument, notFound, permissionDenied, resourceExhausted } from '../../../shared/base/errors.ts'
 import { GIT_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
+import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import type { CallContext, MessageSink } from '../../rpc/contract.ts'
+import { isAutomationPaused } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { isPreview, recordResult, writeSource } from './branches.ts'
 import { toGitJson } from './describe.ts'
@@ -63,6 +65,7 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
     },
 
     async watchGitSources(_: Empty, replies: MessageSink<GitSourceChange>, { signal }: CallContext): Promise<void> {
+      await untilResumed(store, signal)
       const { initial, watch } = store.watch((view) => [...view.list('gitSource')], { kinds: ['gitSource'] })
       const close = (): void => watch.close()
       const send = (stack: string): Promise<void> =>
@@ -83,6 +86,16 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       return { stack: result.stack, source: store.view((view) => view.get('gitSource', result.stack)) }
     },
   }
+}
+
+/** A pause begins only with a restored manager, so it never interrupts a watch. */
+async function untilResumed(store: Store, signal: AbortSignal): Promise<void> {
+  if (!store.view(isAutomationPaused)) return
+  const resumed = Promise.withResolvers<undefined>()
+  const unsubscribe = store.onCommit(() => {
+    if (!store.view(isAutomationPaused)) resumed.resolve(undefined)
+  })
+  await untilAborted(resumed.promise, signal).finally(unsubscribe)
 }
 
 /** Returns undefined for an admin. */

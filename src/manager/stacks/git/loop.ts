@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type GitBranch, type GitSource } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { isAutomationPaused } from '../../service-state.ts'
 import { isInProgress, listServices, releaseId } from '../releases/records.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
@@ -64,7 +65,7 @@ function step(view: WriteView, id: string, nowMs: number): void {
     if (result === 'gone') removed.add(branch)
     return result === 'wrote'
   })
-  const expired = findExpired(view, source, nowMs)
+  const expired = isAutomationPaused(view) ? [] : findExpired(view, source, nowMs)
   const branches = source.branches.map((branch) => {
     if (removed.has(branch))
       return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }

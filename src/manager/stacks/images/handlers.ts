@@ -12,6 +12,7 @@ import type { CallContext, MessageSink } from '../../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { planDelivery } from './delivery.ts'
 import { endImages, imagesOfStack } from './images.ts'
+import { recordLosses } from './losses.ts'
 import { architectureOf, chooseBuildNode, listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 
 export interface BuildHandlerParts {
@@ -58,6 +59,11 @@ export function createBuildHandlers({ store, nodeId, issueTicket }: BuildHandler
     },
 
     listKeptImages: async (): Promise<calls.KeptImages> => store.view(listKept),
+
+    async recordLostImages({ references }: calls.LostImages, { signal }: CallContext): Promise<Empty> {
+      await recordLosses(store, new Set(references), signal)
+      return {}
+    },
 
     async issueImageTicket({ nodeId: holder, digest }: calls.ImageTicketRequest): Promise<ImageTicket> {
       return { digest, ticket: issueTicket(holder, digest) }

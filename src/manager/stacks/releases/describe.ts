@@ -3,6 +3,7 @@ import { ReleaseOrigin, type Release, type ReleaseContent } from '../../../../pr
 import { nameOf } from '../../../shared/access/index.ts'
 import type * as Json from '../../../shared/api-types/releases.ts'
 import { SERVICE } from '../../../shared/service-spec/service.ts'
+import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeProgress } from './progress.ts'
 import { contentOf } from './records.ts'
@@ -25,6 +26,7 @@ export const toSummary = ({ stack, number, origin, state }: Release): Json.Newes
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
   const { origin, commit, endedAtMs, error, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
+  const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
   return {
     ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
@@ -35,6 +37,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(error !== '' && { Error: error }),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
     ...(lastLines && { LastLines: lastLines.split('\n') }),
+    ...(lostImages.length > 0 && { LostImages: lostImages }),
     Notes: release.notes,
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {

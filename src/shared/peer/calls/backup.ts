@@ -33,6 +33,8 @@ const SAVE_REPLY = z.object({
   holes: z.optional(listOf(SIZE_BYTES)),
   /** See `Backup.stray`. */
   strays: z.optional(listOf(z.nullable(z.object({ path: z.string(), mount: z.string(), file: z.string() })))),
+  /** See `Backup.badLink`; '' for a volume without one. */
+  badLinks: z.optional(TEXTS),
   /** How long after the request the data was captured. */
   capturedAfterMs: z.number().check(z.nonnegative()),
 })
@@ -101,6 +103,8 @@ export const BACKUP_CALLS = {
     request: z.object({ reference: z.string(), permit: PERMIT }),
     reply: SIZE_BYTES,
   },
+  /** The leader lets a manager load an image from its backup. */
+  'backup.restore-image': { callers: MANAGERS, request: z.object({ reference: z.string() }), reply: NOTHING },
   /** Opens a stream to the gateway of a permit. */
   'backup.repository': { callers: NODES, request: z.object({ token: z.string() }), reply: 'stream' },
   /** Returns the `RestoreTestPlan` of a token, in base64. */

@@ -1,0 +1,86 @@
+/** Loads images from their backups into this manager. */
+import { ImageNeed } from '../../../proto/gen/backup.ts'
+import type { Backup } from '../../../proto/gen/objects.ts'
+import type { ImageService } from '../../runtime/image/index.ts'
+import type { RecoveryMessage } from '../../shared/api-types/backups.ts'
+import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { messageOf, notFound } from '../../shared/base/errors.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import { findItem, repositoryOf } from './jobs.ts'
+import { IMAGES, TargetSession } from './session.ts'
+import type { Workspace } from './workspace.ts'
+
+type Images = Pick<ImageService, 'load' | 'resolve' | 'tag'>
+
+export interface SavedImageComponents {
+  readonly control: ControlClient
+  readonly workspace: Workspace
+  readonly images: Images
+}
+
+const withoutDigest = (reference: string): string => reference.split('@')[0] ?? ''
+
+/** Loads the missing images with this need. Among those with one name, the newest gets the name. */
+export async function* restoreImages(
+  { control, images, workspace }: SavedImageComponents,
+  need: ImageNeed,
+  signal: AbortSignal,
+): AsyncGenerator<RecoveryMessage> {
+  const overview = await control.getBackups({}, signal)
+  const item = findItem(overview, IMAGES)
+  const { target, recoveryKey = '' } = overview.settings ?? {}
+  const { backups, failure } = repositoryOf(item)
+  if (failure && need === ImageNeed.RUNS) yield { Warning: `some images had no backup: ${failure.reason}` }
+  const needed = (item?.images ?? [])
+    .filter((image) => image.need === need && !has(images, image.reference))
+    .flatMap(({ reference }) => backups.find(({ image }) => image === reference) ?? [])
+  if (target === undefined || needed.length === 0) return
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  for (const backup of needed) {
+    const name = withoutDigest(backup.image)
+    try {
+      await load(images, session, backup, signal)
+      await maybeTag(images, backup.image)
+      yield { Restored: `image ${name}` }
+    } catch (error) {
+      yield { Missing: `cannot restore the image ${name}: ${messageOf(error)}` }
+    }
+  }
+}
+
+/** Serves `backup.restore-image`. @throws not-found `no-backup` */
+export async function restoreImage(
+  { control, images, workspace }: SavedImageComponents,
+  reference: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const overview = await control.getBackups({}, signal)
+  const { target, recoveryKey = '' } = overview.settings ?? {}
+  const backup = findItem(overview, IMAGES)?.repository?.backups.find(({ image }) => image === reference)
+  if (target === undefined || backup === undefined)
+    throw notFound('no-backup', `the image ${withoutDigest(reference)} has no backup`)
+  await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+  await load(images, session, backup, signal)
+  // Any other name may lead to a newer image on another manager.
+  if (reference.startsWith(BUILT_PREFIX)) await maybeTag(images, reference)
+}
+
+function load(images: Images, session: TargetSession, { snapshotId }: Backup, signal: AbortSignal): Promise<void> {
+  return session.withRestic(IMAGES, 'read', (restic) =>
+    restic.restoreStream(snapshotId, (archive) => images.load(archive, { signal })),
+  )
+}
+
+/** The archive of an image that was saved by its digest has no name. */
+async function maybeTag(images: Images, reference: string): Promise<void> {
+  const name = withoutDigest(reference)
+  if (!has(images, name)) await images.tag(images.resolve(reference).id, name)
+}
+
+function has(images: Images, reference: string): boolean {
+  try {
+    return images.resolve(reference).id !== ''
+  } catch {
+    return false
+  }
+}
