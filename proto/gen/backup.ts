@@ -12,6 +12,8 @@ import {
   BackupSettings,
   BackupTarget,
   Config,
+  DataOrigin_Migration,
+  RestorePoint,
   RestoreTest,
   Secret,
   Task,
@@ -168,7 +170,20 @@ export interface StartRestoreRequest {
   /** The stack that owns the new volume. With "", its name decides. */
   readonly stack: string;
   /** Absent for an admin. */
-  readonly deployerId?: string | undefined;
+  readonly deployerId?:
+    | string
+    | undefined;
+  /** Restored in the same operation as the repositories, each on the node that has it. */
+  readonly points: readonly RestorePoint[];
+  /** Checks and describes the restore, without starting it. */
+  readonly dryRun: boolean;
+  /** The backups to use instead of those that `at_ms` chooses, by the ids of their repositories. */
+  readonly snapshotIds: { [key: string]: string };
+}
+
+export interface StartRestoreRequest_SnapshotIdsEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface StartedRestore {
@@ -185,6 +200,13 @@ export interface StartedRestore_RestoredVolume {
   readonly keptAs: string;
   /** The stack that owns it, or "". */
   readonly stack: string;
+  readonly hostname: string;
+  /** The release that ran when the data was captured; 0 if it is not known. */
+  readonly release: number;
+  /** The jobs that have run on the current data, but not on the restored data. */
+  readonly undoneMigrations: readonly DataOrigin_Migration[];
+  /** The id of the point, or of the backup's snapshot. */
+  readonly sourceId: string;
 }
 
 export interface RestoreStateRequest {
@@ -1165,7 +1187,17 @@ export const SnapshotIds = {
 };
 
 function createBaseStartRestoreRequest(): StartRestoreRequest {
-  return { repositories: [], atMs: 0, asName: "", node: "", stack: "", deployerId: undefined };
+  return {
+    repositories: [],
+    atMs: 0,
+    asName: "",
+    node: "",
+    stack: "",
+    deployerId: undefined,
+    points: [],
+    dryRun: false,
+    snapshotIds: {},
+  };
 }
 
 export const StartRestoreRequest = {
@@ -1188,6 +1220,15 @@ export const StartRestoreRequest = {
     if (message.deployerId !== undefined) {
       writer.uint32(50).string(message.deployerId);
     }
+    for (const v of message.points) {
+      RestorePoint.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.dryRun !== false) {
+      writer.uint32(64).bool(message.dryRun);
+    }
+    Object.entries(message.snapshotIds).forEach(([key, value]) => {
+      StartRestoreRequest_SnapshotIdsEntry.encode({ key: key as any, value }, writer.uint32(74).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -1240,6 +1281,30 @@ export const StartRestoreRequest = {
 
           message.deployerId = reader.string();
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.points.push(RestorePoint.decode(reader, reader.uint32()));
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.dryRun = reader.bool();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          const entry9 = StartRestoreRequest_SnapshotIdsEntry.decode(reader, reader.uint32());
+          if (entry9.value !== undefined) {
+            message.snapshotIds[entry9.key] = entry9.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1260,6 +1325,73 @@ export const StartRestoreRequest = {
     message.node = object.node ?? "";
     message.stack = object.stack ?? "";
     message.deployerId = object.deployerId ?? undefined;
+    message.points = object.points?.map((e) => RestorePoint.fromPartial(e)) || [];
+    message.dryRun = object.dryRun ?? false;
+    message.snapshotIds = Object.entries(object.snapshotIds ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    return message;
+  },
+};
+
+function createBaseStartRestoreRequest_SnapshotIdsEntry(): StartRestoreRequest_SnapshotIdsEntry {
+  return { key: "", value: "" };
+}
+
+export const StartRestoreRequest_SnapshotIdsEntry = {
+  encode(message: StartRestoreRequest_SnapshotIdsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StartRestoreRequest_SnapshotIdsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStartRestoreRequest_SnapshotIdsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StartRestoreRequest_SnapshotIdsEntry>): StartRestoreRequest_SnapshotIdsEntry {
+    return StartRestoreRequest_SnapshotIdsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StartRestoreRequest_SnapshotIdsEntry>): StartRestoreRequest_SnapshotIdsEntry {
+    const message = createBaseStartRestoreRequest_SnapshotIdsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -1332,7 +1464,17 @@ export const StartedRestore = {
 };
 
 function createBaseStartedRestore_RestoredVolume(): StartedRestore_RestoredVolume {
-  return { volumeId: "", name: "", timeMs: 0, keptAs: "", stack: "" };
+  return {
+    volumeId: "",
+    name: "",
+    timeMs: 0,
+    keptAs: "",
+    stack: "",
+    hostname: "",
+    release: 0,
+    undoneMigrations: [],
+    sourceId: "",
+  };
 }
 
 export const StartedRestore_RestoredVolume = {
@@ -1351,6 +1493,18 @@ export const StartedRestore_RestoredVolume = {
     }
     if (message.stack !== "") {
       writer.uint32(42).string(message.stack);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(50).string(message.hostname);
+    }
+    if (message.release !== 0) {
+      writer.uint32(56).int64(message.release);
+    }
+    for (const v of message.undoneMigrations) {
+      DataOrigin_Migration.encode(v!, writer.uint32(66).fork()).ldelim();
+    }
+    if (message.sourceId !== "") {
+      writer.uint32(74).string(message.sourceId);
     }
     return writer;
   },
@@ -1397,6 +1551,34 @@ export const StartedRestore_RestoredVolume = {
 
           message.stack = reader.string();
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.undoneMigrations.push(DataOrigin_Migration.decode(reader, reader.uint32()));
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.sourceId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1416,6 +1598,10 @@ export const StartedRestore_RestoredVolume = {
     message.timeMs = object.timeMs ?? 0;
     message.keptAs = object.keptAs ?? "";
     message.stack = object.stack ?? "";
+    message.hostname = object.hostname ?? "";
+    message.release = object.release ?? 0;
+    message.undoneMigrations = object.undoneMigrations?.map((e) => DataOrigin_Migration.fromPartial(e)) || [];
+    message.sourceId = object.sourceId ?? "";
     return message;
   },
 };

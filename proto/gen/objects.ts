@@ -296,6 +296,75 @@ export namespace OperationPhase {
   export type FINISHING = typeof OperationPhase.FINISHING;
 }
 
+export const PointKind = {
+  PERIODIC: 0,
+  RELEASE: 1,
+  /** REMOVED - The data of a removed volume. */
+  REMOVED: 2,
+  /** REPLACED - Data that an operation has replaced, and kept as a volume with another name. */
+  REPLACED: 3,
+} as const;
+
+export type PointKind = typeof PointKind[keyof typeof PointKind];
+
+export namespace PointKind {
+  export type PERIODIC = typeof PointKind.PERIODIC;
+  export type RELEASE = typeof PointKind.RELEASE;
+  export type REMOVED = typeof PointKind.REMOVED;
+  export type REPLACED = typeof PointKind.REPLACED;
+}
+
+export const PointGoal = {
+  /** PREPARE - Copy while the tasks run, so that the last pass is short. */
+  PREPARE: 0,
+  TAKE: 1,
+  /** TAKE_AT_START - Prepare, and take the point just before the first task with `PointOrder.image` starts. */
+  TAKE_AT_START: 2,
+  /** COMPARE - Compare the volume with the point. Tasks with `PointOrder.image` do not start until the order ends. */
+  COMPARE: 3,
+} as const;
+
+export type PointGoal = typeof PointGoal[keyof typeof PointGoal];
+
+export namespace PointGoal {
+  export type PREPARE = typeof PointGoal.PREPARE;
+  export type TAKE = typeof PointGoal.TAKE;
+  export type TAKE_AT_START = typeof PointGoal.TAKE_AT_START;
+  export type COMPARE = typeof PointGoal.COMPARE;
+}
+
+export const PointState = { WORKING: 0, READY: 1, TAKEN: 2, UNCHANGED: 3, CHANGED: 4, FAILED: 5 } as const;
+
+export type PointState = typeof PointState[keyof typeof PointState];
+
+export namespace PointState {
+  export type WORKING = typeof PointState.WORKING;
+  export type READY = typeof PointState.READY;
+  export type TAKEN = typeof PointState.TAKEN;
+  export type UNCHANGED = typeof PointState.UNCHANGED;
+  export type CHANGED = typeof PointState.CHANGED;
+  export type FAILED = typeof PointState.FAILED;
+}
+
+export const PointFailure = {
+  OTHER: 0,
+  TOO_LARGE: 1,
+  NO_SPACE: 2,
+  PAUSE_TOO_LONG: 3,
+  /** UNAVAILABLE - The volume has no data, or is being moved, or its node is down or too old. */
+  UNAVAILABLE: 4,
+} as const;
+
+export type PointFailure = typeof PointFailure[keyof typeof PointFailure];
+
+export namespace PointFailure {
+  export type OTHER = typeof PointFailure.OTHER;
+  export type TOO_LARGE = typeof PointFailure.TOO_LARGE;
+  export type NO_SPACE = typeof PointFailure.NO_SPACE;
+  export type PAUSE_TOO_LONG = typeof PointFailure.PAUSE_TOO_LONG;
+  export type UNAVAILABLE = typeof PointFailure.UNAVAILABLE;
+}
+
 export const StoreActionKind = { UNKNOWN: 0, CREATE: 1, UPDATE: 2, REMOVE: 3 } as const;
 
 export type StoreActionKind = typeof StoreActionKind[keyof typeof StoreActionKind];
@@ -1421,7 +1490,12 @@ export interface Volume {
     | Replication
     | undefined;
   /** Set if the name contains the id or hostname of an earlier owner. Templates of mounts are also expanded with these. */
-  readonly namedFor?: Volume_NodeName | undefined;
+  readonly namedFor?:
+    | Volume_NodeName
+    | undefined;
+  /** Absent until a service has used the volume. */
+  readonly origin?: DataOrigin | undefined;
+  readonly pointOrder?: PointOrder | undefined;
 }
 
 export interface Volume_LabelsEntry {
@@ -1469,6 +1543,7 @@ export interface VolumeOperation {
     | { readonly $case: "convert"; readonly value: VolumeOperation_Convert }
     | { readonly $case: "takeover"; readonly value: Takeover }
     | { readonly $case: "copy"; readonly value: VolumeOperation_Copy }
+    | { readonly $case: "point"; readonly value: RestorePoint }
     | undefined;
 }
 
@@ -1510,6 +1585,84 @@ export interface VolumeFailure {
   readonly atMs: number;
   /** It was no longer wanted. This says nothing about the node. */
   readonly cancelled: boolean;
+}
+
+/** What has written a volume's data, and where it may be. Restore points and backups keep a copy. */
+export interface DataOrigin {
+  /** The stack of the volume's services, and its newest complete release; "" and 0 if there is none. */
+  readonly stack: string;
+  readonly release: number;
+  /** For each job of the stack's releases, the last run that has started on this data. */
+  readonly migrations: readonly DataOrigin_Migration[];
+  /** Those of the volume's services. They stay when the services are removed. */
+  readonly constraints: readonly string[];
+  /** The nodes that have owned the volume, the current one last. */
+  readonly nodeIds: readonly string[];
+  /** By the store's clock. Jobs that started before this restore ran on other data. */
+  readonly restoredAtMs: number;
+  /** It belongs to a preview, so it is not kept after its removal. */
+  readonly disposable: boolean;
+  /** It gets a restore point every minute, if its driver has snapshots. */
+  readonly periodic: boolean;
+}
+
+export interface DataOrigin_Migration {
+  /** The job's service. */
+  readonly name: string;
+  readonly release: number;
+  readonly startedAtMs: number;
+  /** False while it runs, and after it has failed or was stopped. It may have written nevertheless. */
+  readonly completed: boolean;
+}
+
+/** Earlier data of a volume, which a node keeps. See docs/design/restore-points.md. */
+export interface RestorePoint {
+  /** Unique for one volume. Points of several volumes that were made together have the same id. */
+  readonly id: string;
+  readonly kind: PointKind;
+  readonly nodeId: string;
+  /** By the node's clock. */
+  readonly timeMs: number;
+  /** -1 if it is not known. */
+  readonly sizeBytes: number;
+  /** Only for RELEASE: the number of the release that has made it. */
+  readonly beforeRelease: number;
+  /** The volume at that time: its id, name, labels, driver, hostname, claims and origin. */
+  readonly volume:
+    | Volume
+    | undefined;
+  /** Only for REPLACED: the name of the volume that has the data. */
+  readonly keptAs: string;
+}
+
+/** A release's request for a restore point, and the answer of the volume's node. */
+export interface PointOrder {
+  /** The id of the point. */
+  readonly id: string;
+  readonly goal: PointGoal;
+  /** The order ends with this release at the latest. */
+  readonly releaseId: string;
+  readonly release: number;
+  readonly image: string;
+  /** With TAKE_AT_START: the task does not start without the point. */
+  readonly required: boolean;
+  /** Limits for volumes without snapshots. */
+  readonly maxBytes: number;
+  readonly maxPauseMs: number;
+  /** The node and the `secret_hash` that the volume had when the point was ordered. */
+  readonly nodeId: string;
+  readonly dataId: string;
+  readonly result: PointResult | undefined;
+}
+
+export interface PointResult {
+  readonly state: PointState;
+  /** Only for TAKEN. */
+  readonly timeMs: number;
+  readonly sizeBytes: number;
+  /** Only for FAILED. */
+  readonly cause: PointFailure;
+  readonly reason: string;
 }
 
 /** What `essaim backup enable` sets. */
@@ -1620,6 +1773,7 @@ export interface Backup {
     | undefined;
   /** The path of a symbolic link whose target is not UTF-8. restic does not save such a target correctly. */
   readonly badLink?: string | undefined;
+  readonly origin?: DataOrigin | undefined;
 }
 
 /** See `StrayData` in src/shared/base/volume-notices.ts. */
@@ -11855,6 +12009,8 @@ function createBaseVolume(): Volume {
     setBack: false,
     replication: undefined,
     namedFor: undefined,
+    origin: undefined,
+    pointOrder: undefined,
   };
 }
 
@@ -11928,6 +12084,12 @@ export const Volume = {
     }
     if (message.namedFor !== undefined) {
       Volume_NodeName.encode(message.namedFor, writer.uint32(402).fork()).ldelim();
+    }
+    if (message.origin !== undefined) {
+      DataOrigin.encode(message.origin, writer.uint32(482).fork()).ldelim();
+    }
+    if (message.pointOrder !== undefined) {
+      PointOrder.encode(message.pointOrder, writer.uint32(490).fork()).ldelim();
     }
     return writer;
   },
@@ -12103,6 +12265,20 @@ export const Volume = {
 
           message.namedFor = Volume_NodeName.decode(reader, reader.uint32());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.origin = DataOrigin.decode(reader, reader.uint32());
+          continue;
+        case 61:
+          if (tag !== 490) {
+            break;
+          }
+
+          message.pointOrder = PointOrder.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12152,6 +12328,12 @@ export const Volume = {
       : undefined;
     message.namedFor = (object.namedFor !== undefined && object.namedFor !== null)
       ? Volume_NodeName.fromPartial(object.namedFor)
+      : undefined;
+    message.origin = (object.origin !== undefined && object.origin !== null)
+      ? DataOrigin.fromPartial(object.origin)
+      : undefined;
+    message.pointOrder = (object.pointOrder !== undefined && object.pointOrder !== null)
+      ? PointOrder.fromPartial(object.pointOrder)
       : undefined;
     return message;
   },
@@ -12412,6 +12594,9 @@ export const VolumeOperation = {
       case "copy":
         VolumeOperation_Copy.encode(message.kind.value, writer.uint32(114).fork()).ldelim();
         break;
+      case "point":
+        RestorePoint.encode(message.kind.value, writer.uint32(122).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -12528,6 +12713,13 @@ export const VolumeOperation = {
 
           message.kind = { $case: "copy", value: VolumeOperation_Copy.decode(reader, reader.uint32()) };
           continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          message.kind = { $case: "point", value: RestorePoint.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12568,6 +12760,9 @@ export const VolumeOperation = {
     }
     if (object.kind?.$case === "copy" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "copy", value: VolumeOperation_Copy.fromPartial(object.kind.value) };
+    }
+    if (object.kind?.$case === "point" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "point", value: RestorePoint.fromPartial(object.kind.value) };
     }
     return message;
   },
@@ -12915,6 +13110,597 @@ export const VolumeFailure = {
     message.reason = object.reason ?? "";
     message.atMs = object.atMs ?? 0;
     message.cancelled = object.cancelled ?? false;
+    return message;
+  },
+};
+
+function createBaseDataOrigin(): DataOrigin {
+  return {
+    stack: "",
+    release: 0,
+    migrations: [],
+    constraints: [],
+    nodeIds: [],
+    restoredAtMs: 0,
+    disposable: false,
+    periodic: false,
+  };
+}
+
+export const DataOrigin = {
+  encode(message: DataOrigin, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    if (message.release !== 0) {
+      writer.uint32(16).int64(message.release);
+    }
+    for (const v of message.migrations) {
+      DataOrigin_Migration.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.constraints) {
+      writer.uint32(34).string(v!);
+    }
+    for (const v of message.nodeIds) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.restoredAtMs !== 0) {
+      writer.uint32(48).int64(message.restoredAtMs);
+    }
+    if (message.disposable !== false) {
+      writer.uint32(56).bool(message.disposable);
+    }
+    if (message.periodic !== false) {
+      writer.uint32(64).bool(message.periodic);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): DataOrigin {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDataOrigin() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.migrations.push(DataOrigin_Migration.decode(reader, reader.uint32()));
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.constraints.push(reader.string());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.nodeIds.push(reader.string());
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.restoredAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.disposable = reader.bool();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.periodic = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<DataOrigin>): DataOrigin {
+    return DataOrigin.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DataOrigin>): DataOrigin {
+    const message = createBaseDataOrigin() as any;
+    message.stack = object.stack ?? "";
+    message.release = object.release ?? 0;
+    message.migrations = object.migrations?.map((e) => DataOrigin_Migration.fromPartial(e)) || [];
+    message.constraints = object.constraints?.map((e) => e) || [];
+    message.nodeIds = object.nodeIds?.map((e) => e) || [];
+    message.restoredAtMs = object.restoredAtMs ?? 0;
+    message.disposable = object.disposable ?? false;
+    message.periodic = object.periodic ?? false;
+    return message;
+  },
+};
+
+function createBaseDataOrigin_Migration(): DataOrigin_Migration {
+  return { name: "", release: 0, startedAtMs: 0, completed: false };
+}
+
+export const DataOrigin_Migration = {
+  encode(message: DataOrigin_Migration, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.release !== 0) {
+      writer.uint32(16).int64(message.release);
+    }
+    if (message.startedAtMs !== 0) {
+      writer.uint32(24).int64(message.startedAtMs);
+    }
+    if (message.completed !== false) {
+      writer.uint32(32).bool(message.completed);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): DataOrigin_Migration {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDataOrigin_Migration() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.startedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.completed = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<DataOrigin_Migration>): DataOrigin_Migration {
+    return DataOrigin_Migration.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DataOrigin_Migration>): DataOrigin_Migration {
+    const message = createBaseDataOrigin_Migration() as any;
+    message.name = object.name ?? "";
+    message.release = object.release ?? 0;
+    message.startedAtMs = object.startedAtMs ?? 0;
+    message.completed = object.completed ?? false;
+    return message;
+  },
+};
+
+function createBaseRestorePoint(): RestorePoint {
+  return { id: "", kind: 0, nodeId: "", timeMs: 0, sizeBytes: 0, beforeRelease: 0, volume: undefined, keptAs: "" };
+}
+
+export const RestorePoint = {
+  encode(message: RestorePoint, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.kind !== 0) {
+      writer.uint32(16).int32(message.kind);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(26).string(message.nodeId);
+    }
+    if (message.timeMs !== 0) {
+      writer.uint32(32).int64(message.timeMs);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(40).int64(message.sizeBytes);
+    }
+    if (message.beforeRelease !== 0) {
+      writer.uint32(48).int64(message.beforeRelease);
+    }
+    if (message.volume !== undefined) {
+      Volume.encode(message.volume, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.keptAs !== "") {
+      writer.uint32(66).string(message.keptAs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RestorePoint {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRestorePoint() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.kind = reader.int32() as any;
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.timeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.sizeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.beforeRelease = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.volume = Volume.decode(reader, reader.uint32());
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.keptAs = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RestorePoint>): RestorePoint {
+    return RestorePoint.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestorePoint>): RestorePoint {
+    const message = createBaseRestorePoint() as any;
+    message.id = object.id ?? "";
+    message.kind = object.kind ?? 0;
+    message.nodeId = object.nodeId ?? "";
+    message.timeMs = object.timeMs ?? 0;
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.beforeRelease = object.beforeRelease ?? 0;
+    message.volume = (object.volume !== undefined && object.volume !== null)
+      ? Volume.fromPartial(object.volume)
+      : undefined;
+    message.keptAs = object.keptAs ?? "";
+    return message;
+  },
+};
+
+function createBasePointOrder(): PointOrder {
+  return {
+    id: "",
+    goal: 0,
+    releaseId: "",
+    release: 0,
+    image: "",
+    required: false,
+    maxBytes: 0,
+    maxPauseMs: 0,
+    nodeId: "",
+    dataId: "",
+    result: undefined,
+  };
+}
+
+export const PointOrder = {
+  encode(message: PointOrder, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.goal !== 0) {
+      writer.uint32(16).int32(message.goal);
+    }
+    if (message.releaseId !== "") {
+      writer.uint32(26).string(message.releaseId);
+    }
+    if (message.release !== 0) {
+      writer.uint32(32).int64(message.release);
+    }
+    if (message.image !== "") {
+      writer.uint32(42).string(message.image);
+    }
+    if (message.required !== false) {
+      writer.uint32(48).bool(message.required);
+    }
+    if (message.maxBytes !== 0) {
+      writer.uint32(56).int64(message.maxBytes);
+    }
+    if (message.maxPauseMs !== 0) {
+      writer.uint32(64).int64(message.maxPauseMs);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(74).string(message.nodeId);
+    }
+    if (message.dataId !== "") {
+      writer.uint32(82).string(message.dataId);
+    }
+    if (message.result !== undefined) {
+      PointResult.encode(message.result, writer.uint32(90).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PointOrder {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePointOrder() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.goal = reader.int32() as any;
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.releaseId = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.required = reader.bool();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.maxBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.maxPauseMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.dataId = reader.string();
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.result = PointResult.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PointOrder>): PointOrder {
+    return PointOrder.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PointOrder>): PointOrder {
+    const message = createBasePointOrder() as any;
+    message.id = object.id ?? "";
+    message.goal = object.goal ?? 0;
+    message.releaseId = object.releaseId ?? "";
+    message.release = object.release ?? 0;
+    message.image = object.image ?? "";
+    message.required = object.required ?? false;
+    message.maxBytes = object.maxBytes ?? 0;
+    message.maxPauseMs = object.maxPauseMs ?? 0;
+    message.nodeId = object.nodeId ?? "";
+    message.dataId = object.dataId ?? "";
+    message.result = (object.result !== undefined && object.result !== null)
+      ? PointResult.fromPartial(object.result)
+      : undefined;
+    return message;
+  },
+};
+
+function createBasePointResult(): PointResult {
+  return { state: 0, timeMs: 0, sizeBytes: 0, cause: 0, reason: "" };
+}
+
+export const PointResult = {
+  encode(message: PointResult, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.state !== 0) {
+      writer.uint32(8).int32(message.state);
+    }
+    if (message.timeMs !== 0) {
+      writer.uint32(16).int64(message.timeMs);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(24).int64(message.sizeBytes);
+    }
+    if (message.cause !== 0) {
+      writer.uint32(32).int32(message.cause);
+    }
+    if (message.reason !== "") {
+      writer.uint32(42).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PointResult {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePointResult() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.state = reader.int32() as any;
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.timeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.sizeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.cause = reader.int32() as any;
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PointResult>): PointResult {
+    return PointResult.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PointResult>): PointResult {
+    const message = createBasePointResult() as any;
+    message.state = object.state ?? 0;
+    message.timeMs = object.timeMs ?? 0;
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.cause = object.cause ?? 0;
+    message.reason = object.reason ?? "";
     return message;
   },
 };
@@ -13487,6 +14273,7 @@ function createBaseBackup(): Backup {
     stray: undefined,
     extra: undefined,
     badLink: undefined,
+    origin: undefined,
   };
 }
 
@@ -13521,6 +14308,9 @@ export const Backup = {
     }
     if (message.badLink !== undefined) {
       writer.uint32(562).string(message.badLink);
+    }
+    if (message.origin !== undefined) {
+      DataOrigin.encode(message.origin, writer.uint32(82).fork()).ldelim();
     }
     return writer;
   },
@@ -13602,6 +14392,13 @@ export const Backup = {
 
           message.badLink = reader.string();
           continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.origin = DataOrigin.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13628,6 +14425,9 @@ export const Backup = {
       : undefined;
     message.extra = object.extra ?? undefined;
     message.badLink = object.badLink ?? undefined;
+    message.origin = (object.origin !== undefined && object.origin !== null)
+      ? DataOrigin.fromPartial(object.origin)
+      : undefined;
     return message;
   },
 };

@@ -19,7 +19,7 @@ import {
 } from "@grpc/grpc-js";
 import _m0 from "protobufjs/minimal.js";
 import { Empty } from "./control.ts";
-import { Driver, OperationPhase } from "./objects.ts";
+import { Driver, OperationPhase, PointGoal, PointResult } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -31,6 +31,7 @@ export interface VolumeReport {
   readonly operations: readonly OperationReport[];
   /** Store index of the assignments that the node has compared with its disk. */
   readonly storeIndex: number;
+  readonly points: readonly PointReport[];
 }
 
 /** A volume on the node's disk. */
@@ -75,8 +76,16 @@ export interface OperationReport {
   readonly error: string;
 }
 
+/** The answer to a `PointOrder`. */
+export interface PointReport {
+  readonly volumeId: string;
+  readonly pointId: string;
+  readonly goal: PointGoal;
+  readonly result: PointResult | undefined;
+}
+
 function createBaseVolumeReport(): VolumeReport {
-  return { found: [], absent: [], operations: [], storeIndex: 0 };
+  return { found: [], absent: [], operations: [], storeIndex: 0, points: [] };
 }
 
 export const VolumeReport = {
@@ -92,6 +101,9 @@ export const VolumeReport = {
     }
     if (message.storeIndex !== 0) {
       writer.uint32(32).int64(message.storeIndex);
+    }
+    for (const v of message.points) {
+      PointReport.encode(v!, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -131,6 +143,13 @@ export const VolumeReport = {
 
           message.storeIndex = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.points.push(PointReport.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -149,6 +168,7 @@ export const VolumeReport = {
     message.absent = object.absent?.map((e) => AbsentVolume.fromPartial(e)) || [];
     message.operations = object.operations?.map((e) => OperationReport.fromPartial(e)) || [];
     message.storeIndex = object.storeIndex ?? 0;
+    message.points = object.points?.map((e) => PointReport.fromPartial(e)) || [];
     return message;
   },
 };
@@ -526,6 +546,86 @@ export const OperationReport = {
     message.copiedBytes = object.copiedBytes ?? 0;
     message.secretHash = object.secretHash ?? "";
     message.error = object.error ?? "";
+    return message;
+  },
+};
+
+function createBasePointReport(): PointReport {
+  return { volumeId: "", pointId: "", goal: 0, result: undefined };
+}
+
+export const PointReport = {
+  encode(message: PointReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.volumeId !== "") {
+      writer.uint32(10).string(message.volumeId);
+    }
+    if (message.pointId !== "") {
+      writer.uint32(18).string(message.pointId);
+    }
+    if (message.goal !== 0) {
+      writer.uint32(24).int32(message.goal);
+    }
+    if (message.result !== undefined) {
+      PointResult.encode(message.result, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PointReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePointReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.volumeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.pointId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.goal = reader.int32() as any;
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.result = PointResult.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PointReport>): PointReport {
+    return PointReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PointReport>): PointReport {
+    const message = createBasePointReport() as any;
+    message.volumeId = object.volumeId ?? "";
+    message.pointId = object.pointId ?? "";
+    message.goal = object.goal ?? 0;
+    message.result = (object.result !== undefined && object.result !== null)
+      ? PointResult.fromPartial(object.result)
+      : undefined;
     return message;
   },
 };

@@ -14,7 +14,7 @@ export interface BackupCommands {
   enable(request: BackupEnableRequest, signal: AbortSignal): Promise<BackupEnableReply>
   /** Lets the coordinator `nodeId` run a command. Returns an error or '' for each repository. */
   run(nodeId: string, command: BackupCommand, signal: AbortSignal): Promise<Readonly<Record<string, string>>>
-  restore(request: StartRestoreRequest, signal: AbortSignal): Promise<readonly RestoredVolume[]>
+  restore(request: Partial<StartRestoreRequest>, signal: AbortSignal): Promise<readonly RestoredVolume[]>
   recover(
     request: ClusterRestoreRequest & { readonly atMs: number },
     signal: AbortSignal,

@@ -1,6 +1,13 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
-import { NodeState, type Backup, type Node, type Service, type Volume } from '../../../proto/gen/objects.ts'
+import {
+  NodeState,
+  type DataOrigin,
+  type RestorePoint,
+  type Node,
+  type Service,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
 import { judgeDumpNode, judgeRestore, judgeRestoredVolume, type Deployer } from '../../shared/access/index.ts'
 import {
   alreadyExists,
@@ -9,77 +16,150 @@ import {
   notFound,
   permissionDenied,
 } from '../../shared/base/errors.ts'
+import { requireLevel, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { traitsOf } from '../volumes/drivers.ts'
 import { GLOBAL_SLOT } from '../volumes/mounts.ts'
-import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
+import { groupOf } from '../volumes/moves.ts'
+import { abortOperation, keptSuffix, newVolume, startOperation, type NewOperation } from '../volumes/operations.ts'
+import { listUndoneMigrations } from '../volumes/origin.ts'
 import { findDumper, groupVolumes, nameOf, repositoryOf, usersOf } from './coverage.ts'
 import { storedRepository } from './overview.ts'
 import { toCopyLabels } from './owner.ts'
 import { BACKUP } from './policy.ts'
 import { toReader } from './reader.ts'
 
-interface Choice {
-  readonly repository: string
-  readonly backup: Backup
-  /** The volume as it was backed up. */
+/** A backup or a restore point. */
+interface DataSource {
+  readonly id: string
+  readonly kind: NewOperation['kind']
+  readonly timeMs: number
+  readonly isDump: boolean
+  readonly origin: DataOrigin | undefined
+  /** The volume as it was captured. */
   readonly original: Volume
+  /** Only for a point: the node that has it. */
+  readonly node?: Node
+}
+
+interface Choice extends DataSource {
   /** The volume whose data is replaced. Undefined if a new one is created. */
   readonly replaced: Volume | undefined
   readonly name: string
   readonly labels: Volume['labels']
 }
 
+interface PlacedChoice extends Choice {
+  readonly node: Node
+}
+
 const isReady = (node: Node | undefined): node is Node => node?.status?.state === NodeState.READY
 const hostnameOf = (node: Node): string => node.description?.hostname ?? node.id
 
-/** @param node the node that the user has named */
+/**
+ * Starts one operation, which restores all volumes or none. The reply has the points first.
+ *
+ * @param node the node that the user has named
+ */
 export function startRestore(
   view: WriteView,
   request: StartRestoreRequest,
   { node: named, newId, nowMs }: { readonly node: Node | undefined; newId(): string; readonly nowMs: number },
 ): StartedRestore {
-  const repositories = [...new Set(request.repositories)]
-  const deployer = findRestorer(view, request)
-  if (deployer) for (const id of repositories) judgeRestoredVolume(deployer, storedRepository(view, id).volume)
-  if (request.asName === '') for (const repository of repositories) endHopeless(view, repository, nowMs)
-  const choices = repositories.map((repository) => choose(view, repository, request, named))
-  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
-  if (request.asName !== '') checkNewName(view, request.asName, choices.length)
-  const node = named ?? chooseNode(view, choices)
-  const obstacle = isReady(node) ? obstacleOn(view, node, choices) : 'it is not ready'
-  if (obstacle !== undefined)
-    throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
-  for (const { backup, labels } of choices) if (deployer && backup.dump) judgeDumpNode(deployer, labels, node)
+  const choices = planRestore(view, request, named)
   const operationId = newId()
-  const suffix = `.before-restore-${new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '')}`
-  const volumes = choices.map(({ repository, backup, original, replaced, name, labels }) => {
-    const id = replaced?.id ?? newId()
-    const claims = request.asName === '' ? original.claims : []
-    // `missing` keeps the node from creating it empty.
-    if (!replaced)
-      view.create('volume', {
-        ...newVolume({ id, name, labels, driver: original.driver }, node),
-        claims,
-        missing: true,
-      })
+  const suffix = keptSuffix(view, choices, 'before-restore', nowMs)
+  const volumes = choices.map((choice) => {
+    const { replaced, name, node, kind, origin } = choice
+    const volumeId = replaced?.id ?? newId()
     const hasData = replaced !== undefined && replaced.secretHash !== '' && !replaced.missing
     const fenced = !hasData || !isReady(view.get('node', replaced.nodeId))
     if (hasData && fenced) refuseBeforeFailover(view, replaced)
-    const kind = { $case: 'restore', value: { repository, backup } } as const
-    const operation = {
-      id: operationId,
-      nodeId: node.id,
-      kind,
-      fenced,
-      startedAtMs: nowMs,
-      keepAs: () => name + suffix,
+    if (!request.dryRun) {
+      if (replaced) endHopeless(view, volumeId, nowMs)
+      else view.create('volume', toNewVolume(volumeId, choice, request))
+      const operation = { id: operationId, nodeId: node.id, kind, fenced, startedAtMs: nowMs }
+      startOperation(view, [view.get('volume', volumeId) as Volume], { ...operation, keepAs: () => name + suffix })
     }
-    startOperation(view, [view.get('volume', id) ?? original], operation)
-    return { volumeId: id, name, timeMs: backup.timeMs, keptAs: fenced ? '' : name + suffix, stack: ownerOf(labels) }
+    return {
+      volumeId,
+      name,
+      hostname: hostnameOf(node),
+      sourceId: choice.id,
+      timeMs: choice.timeMs,
+      keptAs: fenced ? '' : name + suffix,
+      stack: ownerOf(choice.labels),
+      release: origin?.release ?? 0,
+      undoneMigrations: listUndoneMigrations(replaced?.origin, origin),
+    }
   })
-  return { operationId, hostname: hostnameOf(node), volumes }
+  return { operationId, hostname: volumes[0]?.hostname ?? '', volumes }
+}
+
+function toNewVolume(id: string, choice: PlacedChoice, { asName }: StartRestoreRequest): Volume {
+  const { name, labels, original, origin, node } = choice
+  // `missing` keeps the node from creating it empty.
+  const volume = { ...newVolume({ id, name, labels, driver: original.driver }, node), missing: true }
+  return asName === '' ? { ...volume, claims: original.claims, origin } : volume
+}
+
+function planRestore(view: ReadView, request: StartRestoreRequest, named: Node | undefined): readonly PlacedChoice[] {
+  const repositories = [...new Set(request.repositories)]
+  const deployer = findRestorer(view, request)
+  const stored = [...request.points, ...repositories.map((id) => storedRepository(view, id))]
+  if (deployer) for (const { volume } of stored) judgeRestoredVolume(deployer, volume)
+  const sources = [
+    ...request.points.map((point) => toPointSource(view, point, named)),
+    ...repositories.map((repository) => findBackup(view, repository, request)),
+  ]
+  const choices = sources.map((source) => choose(view, source, request, source.node ?? named))
+  if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
+  if (request.asName !== '') checkNewName(view, request.asName, choices.length)
+  const backups = choices.filter(({ node }) => node === undefined)
+  const placed = choices.map((choice) => ({ ...choice, node: choice.node ?? named ?? chooseNode(view, backups) }))
+  for (const choice of placed) {
+    const { node, labels, isDump } = choice
+    const here = placed.filter((other) => other.node.id === node.id)
+    const obstacle = isReady(node)
+      ? (obstacleOn(view, node, here) ?? findSeparation(view, choice, here))
+      : 'it is not ready'
+    if (obstacle !== undefined)
+      throw failedPrecondition('restore-node', `cannot restore to node ${hostnameOf(node)}: ${obstacle}`)
+    if (deployer && isDump) judgeDumpNode(deployer, labels, node)
+  }
+  return placed
+}
+
+/** A point on an earlier owner takes the volume back to that node. The other volumes of its tasks must come along. */
+function findSeparation(
+  view: ReadView,
+  { kind, replaced, node }: PlacedChoice,
+  here: readonly Choice[],
+): string | undefined {
+  if (kind.$case !== 'point' || replaced === undefined || replaced.nodeId === node.id) return undefined
+  const left = groupOf(view, replaced).volumes.find(({ id }) => here.every((choice) => choice.replaced?.id !== id))
+  if (left === undefined) return undefined
+  const cure = `run "essaim volume move ${replaced.name} ${hostnameOf(node)}" first, or restore with --as NAME`
+  return `it has the restore point, but the tasks also need volume ${left.name} on node ${left.hostname}; ${cure}`
+}
+
+function toPointSource(view: ReadView, point: RestorePoint, named: Node | undefined): DataSource {
+  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'restore points can be used')
+  const { id, timeMs, volume: original } = point
+  const node = view.get('node', point.nodeId)
+  if (original === undefined || node === undefined)
+    throw notFound('no-restore-point', `the node that had the restore point ${id} was removed`)
+  // The node has described the point, and could aim it at any volume.
+  if ((view.get('volume', original.id) ?? original).name !== original.name || traitsOf(original.driver) === undefined)
+    throw invalidArgument('bad-restore', `the restore point ${id} does not belong to volume ${original.name}`)
+  if (named !== undefined && named.id !== node.id)
+    throw invalidArgument(
+      'bad-restore',
+      `the restore point ${id} can be restored only on its node, ${hostnameOf(node)}`,
+    )
+  return { id, kind: { $case: 'point', value: point }, timeMs, isDump: false, origin: original.origin, original, node }
 }
 
 function findRestorer(view: ReadView, { deployerId }: StartRestoreRequest): Deployer | undefined {
@@ -107,42 +187,50 @@ function refuseBeforeFailover(view: ReadView, { id, name, hostname, replication 
  * Ends an operation that waits for a lost node. A restored cluster has such operations, until it has marked the old nodes
  * as down.
  */
-function endHopeless(view: WriteView, repository: string, nowMs: number): void {
-  const { operation, nodeId = '' } = view.get('volume', storedRepository(view, repository).volume?.id ?? '') ?? {}
+function endHopeless(view: WriteView, volumeId: string, nowMs: number): void {
+  const { operation, nodeId = '' } = view.get('volume', volumeId) ?? {}
   if (operation === undefined) return
   const needed = operation.fenced ? [operation.nodeId] : [operation.nodeId, nodeId]
   if (!needed.every((id) => isReady(view.get('node', id))))
     abortOperation(view, operation.id, 'a backup is restored instead', nowMs, true)
 }
 
-function choose(
-  view: ReadView,
-  repository: string,
-  { atMs, asName, stack }: StartRestoreRequest,
-  node: Node | undefined,
-): Choice {
+function findBackup(view: ReadView, repository: string, { atMs, snapshotIds }: StartRestoreRequest): DataSource {
   const { volume: original, backups } = storedRepository(view, repository)
-  const backup = backups.findLast(({ timeMs }) => atMs === 0 || timeMs <= atMs)
+  const wanted = snapshotIds[repository]
+  const backup = backups.findLast(({ timeMs, snapshotId }) =>
+    wanted === undefined ? atMs === 0 || timeMs <= atMs : snapshotId === wanted,
+  )
   if (original === undefined || backup === undefined) {
     const oldest = backups[0] ? ` that old; the oldest is from ${new Date(backups[0].timeMs).toISOString()}` : ''
     const name = (original ?? view.get('volume', repository.replace(/^volume-/, '')))?.name ?? repository
     throw notFound('no-backup', `volume ${name} has no backup${oldest}`)
   }
+  const { snapshotId: id, timeMs, dump: isDump, origin } = backup
+  return { id, kind: { $case: 'restore', value: { repository, backup } }, timeMs, isDump, origin, original }
+}
+
+function choose(
+  view: ReadView,
+  source: DataSource,
+  { asName, stack }: StartRestoreRequest,
+  node: Node | undefined,
+): Choice {
+  const { original } = source
   const replaced = view.get('volume', original.id) ?? findSuccessor(view, original, node)
-  if (backup.dump && !findDumper(usersOf(view, replaced ?? original))) {
+  if (source.isDump && !findDumper(usersOf(view, replaced ?? original))) {
     const need = `a service that mounts it and has the label ${BACKUP}.restore`
     throw failedPrecondition('no-restore-command', `this backup of ${original.name} is a dump, which needs ${need}`)
   }
-  const chosen = { repository, backup, original }
   if (asName !== '')
     return {
-      ...chosen,
+      ...source,
       name: asName,
       labels: toCopyLabels(view, original, { name: asName, stack }),
       replaced: undefined,
     }
   if (stack !== '') throw invalidArgument('bad-restore', 'only a new volume can be given to a stack: add --as NAME')
-  return { ...chosen, name: original.name, labels: original.labels, replaced }
+  return { ...source, name: original.name, labels: original.labels, replaced }
 }
 
 /** Returns the volume that has taken the place of a removed one. */

@@ -162,7 +162,7 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
 /** Also ends a restore, a copy or a conversion. A service's restore command may never end. */
 export function cancelMove(view: WriteView, volume: Volume, nowMs: number): void {
   const { name, hostname, operation } = volume
-  if (operation && ['restore', 'copy', 'convert'].includes(operation.kind?.$case ?? '')) {
+  if (operation && ['restore', 'point', 'copy', 'convert'].includes(operation.kind?.$case ?? '')) {
     abortOperation(view, operation.id, 'it was cancelled', nowMs, true)
     return
   }

@@ -1,5 +1,6 @@
 /** The leader's loop that starts moves for drains and constraints, and takes every operation through its phases. */
-import type { Node, Service, Task, Volume } from '../../../proto/gen/objects.ts'
+import { isDeepStrictEqual } from 'node:util'
+import type { Cluster, Node, Release, Service, Task, Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -10,6 +11,8 @@ import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from 
 import { groupOf, needsMove, planMove, startMove } from './moves.ts'
 import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
 import { decidePhase } from './phases.ts'
+import { computeOrigin } from './origin.ts'
+import { hasAbandonedOrder } from './points.ts'
 
 /** A volume that cannot move is checked this often: other tasks may have made room, or a back-off may have ended. */
 const RECHECK_MS = 5_000
@@ -73,8 +76,11 @@ export class VolumeLoop extends RoundLoop {
     const volume = view.get('volume', id)
     if (volume === undefined) return
     const needed = findNeedingService(view, volume) !== undefined
-    // This change marks the volume again.
+    const origin = computeOrigin(view, volume)
+    // Each of these changes marks the volume again.
     if (needed !== volume.needed) view.update('volume', { ...volume, needed })
+    else if (!isDeepStrictEqual(origin, volume.origin)) view.update('volume', { ...volume, origin })
+    else if (hasAbandonedOrder(view, volume)) view.update('volume', { ...volume, pointOrder: undefined })
     else if (volume.operation) this.#advance(view, volume)
     else if (isObsolete(view, volume)) view.remove('volume', id)
     else if (needsMove(view, volume)) this.#move(view, volume)
@@ -129,6 +135,14 @@ function concernedVolumes(view: ReadView, { kind, object, previous }: Change): r
   if (kind === 'volume')
     return [object, ...findUnclaimedNamesakes(view, object as Volume, previous as Volume | undefined)]
   if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))
+  if (kind === 'cluster')
+    return (object as Cluster).featureLevel === (previous as Cluster | undefined)?.featureLevel
+      ? []
+      : [...view.list('volume')]
+  if (kind === 'release')
+    return [...view.list('volume')].filter(
+      ({ origin, pointOrder }) => origin?.stack === (object as Release).stack || pointOrder?.releaseId === object.id,
+    )
   if (kind === 'service') {
     const claimed = volumeKeys.service((object as Service).spec?.annotations?.name ?? '')
     const mounted = [object, previous ?? object].flatMap((service) => [...listVolumeNames(service as Service)])

@@ -7,6 +7,7 @@ import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { followRestore } from '../../shared/replication/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
+import { toRestoredOrigin } from './origin.ts'
 
 /** Failures are kept for this many nodes. The oldest is dropped. */
 const FAILURES_KEPT = 16
@@ -40,6 +41,21 @@ export function startOperation(view: WriteView, volumes: readonly Volume[], oper
   }
 }
 
+/** Returns an ending such as `.before-restore-20270131T030000` for `keepAs`, which none of the volumes has used yet. */
+export function keptSuffix(
+  view: ReadView,
+  volumes: readonly Pick<Volume, 'name'>[],
+  word: string,
+  nowMs: number,
+): string {
+  const suffix = `.${word}-${new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '')}`
+  const isTaken = volumes.some(({ name }) => view.byName('volume', name + suffix).length > 0)
+  return isTaken ? keptSuffix(view, volumes, word, nowMs + 1_000) : suffix
+}
+
+/** Returns true if the operation brings earlier data back, from a backup or from a restore point. */
+export const isRestore = ({ kind }: VolumeOperation): boolean => kind?.$case === 'restore' || kind?.$case === 'point'
+
 export function volumesOfOperation(view: ReadView, operationId: string): readonly Volume[] {
   return view.byName('volume', volumeKeys.operation(operationId))
 }
@@ -61,7 +77,7 @@ export function enterPhase(view: WriteView, operationId: string, phase: Operatio
 export function commitOperation(view: WriteView, operationId: string): void {
   for (const volume of volumesOfOperation(view, operationId)) {
     if (volume.operation === undefined) continue
-    const { nodeId, secretHash, driver, keepAs, kind } = volume.operation
+    const { nodeId, secretHash, driver, keepAs } = volume.operation
     const { replication: record, epoch } = volume
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
@@ -69,8 +85,10 @@ export function commitOperation(view: WriteView, operationId: string): void {
       secretHash,
       driver,
       epoch: epoch + 1,
-      replication: kind?.$case === 'restore' && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
+      replication: isRestore(volume.operation) && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
       former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
+      ...(volume.origin &&
+        isRestore(volume.operation) && { origin: toRestoredOrigin(volume.origin, volume.operation) }),
       operation: undefined,
       failures: [],
       generation: 0,

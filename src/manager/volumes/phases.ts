@@ -12,6 +12,7 @@ import type { ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { groupOf, isAlive, needsMove } from './moves.ts'
 import { tasksUsing } from './standing.ts'
+import { destinationOf } from './operations.ts'
 
 export type PhaseStep =
   | { readonly type: 'wait' }
@@ -41,7 +42,9 @@ const isOutOfUse = ({ operation }: Volume): boolean => operation?.done === true 
 function whyHopeless(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): string | undefined {
   const isLost = (nodeId: string): boolean =>
     (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) === NodeState.DOWN
-  if (isLost(operation.nodeId)) return `node ${hostnameOf(view, operation.nodeId)} is down`
+  // A restore from points works on each node that has one of them.
+  const lost = [operation.nodeId, ...volumes.map(destinationOf)].find(isLost)
+  if (lost !== undefined) return `node ${hostnameOf(view, lost)} is down`
   const needsOwner = operation.phase !== OperationPhase.FINISHING
   for (const { nodeId, hostname, name, missing } of volumes.filter((volume) => volume.operation?.fenced !== true)) {
     if (needsOwner && isLost(nodeId)) return `node ${hostname} is down`

@@ -20,6 +20,7 @@ import { mountsVolume, nameOfNode, withClaim, withOwner } from './mounts.ts'
 import { abortOperation, destinationOf, newVolume } from './operations.ts'
 import { isAlive } from './moves.ts'
 import { tasksUsing } from './standing.ts'
+import { writePointResult } from './points.ts'
 
 /** Further volumes of a node are not adopted. Those that the scheduler creates are not limited. */
 const MAX_ADOPTED_PER_NODE = 2_000
@@ -38,9 +39,9 @@ export function createReportHandlers(components: {
 }): Handlers<typeof VolumesService> {
   const { store, clock, random } = components
   return {
-    async report({ found, absent, operations, storeIndex }, { caller, signal }) {
+    async report({ found, absent, operations, points, storeIndex }, { caller, signal }) {
       if (caller.kind !== 'node') throw permissionDenied('role-not-authorized', 'only a node can report volumes')
-      if (found.length + absent.length + operations.length > MAX_REPORT_ITEMS)
+      if (found.length + absent.length + operations.length + points.length > MAX_REPORT_ITEMS)
         throw invalidArgument('report-too-large', `a report has at most ${MAX_REPORT_ITEMS} items`)
       const write = (change: (view: WriteView, node: Node) => void): Promise<void> =>
         store.update((view) => {
@@ -62,6 +63,7 @@ export function createReportHandlers(components: {
           }),
         ),
         ...operations.map((item) => write((view, node) => writeProgress(view, node, item, clock.wallMs()))),
+        ...points.map((item) => write((view, node) => writePointResult(view, node, item))),
       ])
       return {}
     },

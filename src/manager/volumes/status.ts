@@ -16,6 +16,8 @@ import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
 import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
+import { isRestore } from './operations.ts'
+import { POINTS_LABEL } from './origin.ts'
 
 const LISTED_NAMES = 20
 /** A copy is usually one period and one transfer behind. */
@@ -62,7 +64,7 @@ function formatFailure(view: ReadView, { failures }: Volume): string {
 function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): string {
   if (operation === undefined) return ''
   const target = hostnameOf(view, operation.nodeId)
-  const kind = operation.kind?.$case ?? 'operation'
+  const kind = isRestore(operation) ? 'restore' : (operation.kind?.$case ?? 'operation')
   const what = kind === 'move' ? `moving to ${target}` : `${kind} on ${target}`
   if (operation.phase === OperationPhase.STOPPING) return `${what}: stopping its tasks`
   if (operation.phase === OperationPhase.FINISHING) return `${what}: copying the last changes`
@@ -120,7 +122,11 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
   )
 }
 
-const LABEL_VALUES = { [MOVE_LABEL]: ['never', 'empty', 'cache'], [SHARED_LABEL]: ['true', 'false'] }
+const LABEL_VALUES = {
+  [MOVE_LABEL]: ['never', 'empty', 'cache'],
+  [SHARED_LABEL]: ['true', 'false'],
+  [POINTS_LABEL]: ['off', 'required'],
+}
 
 /** @throws invalid-argument `bad-spec` */
 export function checkVolumeLabels({ spec }: Service): void {

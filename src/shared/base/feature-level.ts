@@ -49,6 +49,9 @@ export const STACK_GRANTS_LEVEL = 7
 /** Needed for `Credential`, passkeys, links that make keys, and `Backup.extra`, which an earlier build drops. */
 export const OWN_KEYS_LEVEL = 7
 
+/** Needed for `DataOrigin`, `PointOrder` and restores from points. A node keeps points only for volumes with an origin. */
+export const RESTORE_POINTS_LEVEL = 8
+
 /** Needed for `AlertTarget.ca_pem`, which an earlier build drops. */
 export const ALERT_CA_LEVEL = 7
 

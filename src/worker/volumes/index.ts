@@ -281,11 +281,11 @@ export class NodeVolumes implements VolumeAccess {
 }
 
 /** Returns reports within the leader's limit; none if there is nothing to say. */
-function split({ operations, absent, found, storeIndex }: VolumeReport): readonly VolumeReport[] {
+function split({ operations, absent, found, storeIndex }: Omit<VolumeReport, 'points'>): readonly VolumeReport[] {
   const size = Math.floor(MAX_REPORT_ITEMS / 3)
   const count = Math.ceil(Math.max(operations.length, absent.length, found.length) / size)
   return Array.from({ length: count }, (_, index) => {
     const part = <T>(items: readonly T[]): readonly T[] => items.slice(index * size, (index + 1) * size)
-    return { operations: part(operations), absent: part(absent), found: part(found), storeIndex }
+    return { operations: part(operations), absent: part(absent), found: part(found), points: [], storeIndex }
   })
 }

@@ -1,0 +1,148 @@
+/** Orders restore points from nodes, and reads their answers. See docs/design/restore-points.md. Pure. */
+import {
+  NodeState,
+  PointFailure,
+  PointGoal,
+  PointKind,
+  PointResult,
+  PointState,
+  ReleaseState,
+  Volume,
+  type Node,
+  type PointOrder,
+  type RestorePoint,
+} from '../../../proto/gen/objects.ts'
+import type { PointReport } from '../../../proto/gen/volumes.ts'
+import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
+import { formatSize } from '../../shared/base/units.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+
+/** Almost every release has a migration. Copying more would delay each by more than half a minute. */
+const DEFAULT_MAX_BYTES = 5e9
+/** Clients wait this long for a frozen database without failing. */
+const DEFAULT_MAX_PAUSE_MS = 10_000
+const MAX_REASON_LENGTH = 1_000
+
+export interface NewPointOrder extends Partial<Pick<PointOrder, 'image' | 'required' | 'maxBytes' | 'maxPauseMs'>> {
+  /** The id of the point: up to 64 letters, digits and hyphens. A volume must not get the same one twice. */
+  readonly id: string
+  readonly goal: PointGoal
+  /** The id of the release. */
+  readonly release: string
+}
+
+export interface PointObstacle {
+  readonly cause: PointFailure
+  /** A clause about the volume, such as "its node worker-1 is down". */
+  readonly reason: string
+}
+
+export type PointProgress =
+  | { readonly state: 'working' | 'ready' | 'unchanged' | 'changed' }
+  | { readonly state: 'taken'; readonly point: RestorePoint }
+  | ({ readonly state: 'failed' } & PointObstacle)
+
+const unavailable = (reason: string): PointObstacle => ({ cause: PointFailure.UNAVAILABLE, reason })
+
+/** Returns why the volume would get no point now. Only its node knows whether there is enough space. */
+export function findPointObstacle(
+  view: ReadView,
+  volume: Volume,
+  maxBytes = DEFAULT_MAX_BYTES,
+): PointObstacle | undefined {
+  const node = view.get('node', volume.nodeId)
+  if (node === undefined || node.status?.state === NodeState.DOWN)
+    return unavailable(`its node ${volume.hostname} is down`)
+  if (Math.min(view.cluster()?.featureLevel ?? 0, node.description?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL)
+    return unavailable('the upgrade of Essaim is not finished')
+  if (volume.secretHash === '' || volume.missing) return unavailable('it has no data')
+  if (volume.operation !== undefined || volume.removing) return unavailable('it is being moved, replaced or removed')
+  if (volume.driver?.name === REPLICATED || volume.sizeBytes <= maxBytes) return undefined
+  const reason = `it is larger than ${formatSize(maxBytes)}; with the driver "${REPLICATED}", a restore point needs no copy`
+  return { cause: PointFailure.TOO_LARGE, reason }
+}
+
+/**
+ * Asks the volumes' nodes for a point, or sets the next goal of that order. Repeating a call changes nothing. A volume
+ * has one order at a time, so an order with another id fails.
+ */
+export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>[], order: NewPointOrder): void {
+  if ((view.cluster()?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL) return
+  const {
+    id,
+    goal,
+    image = '',
+    required = false,
+    maxBytes = DEFAULT_MAX_BYTES,
+    maxPauseMs = DEFAULT_MAX_PAUSE_MS,
+  } = order
+  const release = view.get('release', order.release)?.number ?? 0
+  const wanted = { id, goal, image, required, maxBytes, maxPauseMs, release, releaseId: order.release }
+  for (const volume of volumes.flatMap((each) => view.get('volume', each.id) ?? [])) {
+    if (volume.pointOrder?.id === id && volume.pointOrder.goal === goal) continue
+    const obstacle = findPointObstacle(view, volume, goal === PointGoal.COMPARE ? Infinity : maxBytes)
+    const result = PointResult.create(obstacle && { state: PointState.FAILED, ...obstacle })
+    view.update('volume', {
+      ...volume,
+      pointOrder: { ...wanted, nodeId: volume.nodeId, dataId: volume.secretHash, result },
+    })
+  }
+}
+
+/** Returns how far the order `id` has come. Store a taken point before the next job starts: it has the current origin. */
+export function followPoint(view: ReadView, volumeId: string, id: string): PointProgress {
+  const volume = view.get('volume', volumeId)
+  const order = volume?.pointOrder
+  if (volume === undefined || order?.id !== id)
+    return { state: 'failed', ...unavailable('it was removed, or another release uses it') }
+  const result = order.result ?? PointResult.create()
+  if (result.state === PointState.FAILED) return { state: 'failed', cause: result.cause, reason: result.reason }
+  if (result.state === PointState.TAKEN) return { state: 'taken', point: toPoint(volume, order, result) }
+  if (order.dataId !== volume.secretHash) return { state: 'failed', ...unavailable('it was moved or replaced') }
+  if (result.state === PointState.UNCHANGED) return { state: 'unchanged' }
+  if (result.state === PointState.CHANGED) return { state: 'changed' }
+  const obstacle = findPointObstacle(view, volume, Infinity)
+  if (obstacle) return { state: 'failed', ...obstacle }
+  return { state: result.state === PointState.READY ? 'ready' : 'working' }
+}
+
+function toPoint(volume: Volume, order: PointOrder, { timeMs, sizeBytes }: PointResult): RestorePoint {
+  const { id, name, labels, driver, hostname, claims, origin } = volume
+  return {
+    id: order.id,
+    kind: PointKind.RELEASE,
+    nodeId: order.nodeId,
+    timeMs,
+    sizeBytes,
+    beforeRelease: order.release,
+    volume: { ...Volume.create(), id, name, labels, driver, hostname, claims, origin },
+    keptAs: '',
+  }
+}
+
+/** A point that was taken stays. The node deletes an unfinished one, and starts the tasks that the order held back. */
+export function endPointOrder(view: WriteView, volumeIds: readonly string[], id: string): void {
+  for (const volume of volumeIds.flatMap((volumeId) => view.get('volume', volumeId) ?? []))
+    if (volume.pointOrder?.id === id) view.update('volume', { ...volume, pointOrder: undefined })
+}
+
+/** Returns true if the release that has ordered a point has ended or was removed. */
+export function hasAbandonedOrder(view: ReadView, { pointOrder }: Volume): boolean {
+  if (pointOrder === undefined) return false
+  const state = view.get('release', pointOrder.releaseId)?.state
+  return state !== ReleaseState.RUNNING && state !== ReleaseState.REVERTING
+}
+
+/** Stores a node's answer. The first final answer to a goal stays. */
+export function writePointResult(view: WriteView, node: Node, { volumeId, pointId, goal, result }: PointReport): void {
+  const volume = view.get('volume', volumeId)
+  const order = volume?.pointOrder
+  if (volume?.nodeId !== node.id || order?.id !== pointId || order.goal !== goal || result === undefined) return
+  const state = order.result?.state ?? PointState.WORKING
+  if (state > PointState.READY || result.state <= state || result.state > PointState.FAILED) return
+  if (Number.isNaN(new Date(result.timeMs).getTime())) return
+  const reason = toSafeText(result.reason.slice(0, MAX_REASON_LENGTH))
+  view.update('volume', { ...volume, pointOrder: { ...order, result: { ...result, reason } } })
+}
