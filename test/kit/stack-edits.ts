@@ -98,6 +98,8 @@ export class EditedStack {
       const mustPrune = RegExp(`${subject}.*deploy with --prune`).test(stderr) && !flags.includes('--prune')
       if (mustPrune) flags.push('--prune')
       if (status === 0 && !mustPrune) return true
+      const question = /--confirm (other-database:\w+)/.exec(stderr)?.[1]
+      if (question !== undefined) flags.push('--confirm', question)
       const cure = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
       if (cure !== undefined) await essaim(this.#manager, ...cure.split(' '))
       throw new Error(stderr)

@@ -1,6 +1,8 @@
 /** Keeps a database on its files, and an older server away from files that a newer one has opened. Pure. */
 import type { ReleaseService, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { BUILT_PREFIX } from '../../../shared/base/built-images.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
+import { canonical, splitReference } from '../../../shared/syntax/image-reference.ts'
 import { containerOf } from '../../service-state.ts'
 import { sharesData } from './specs.ts'
 
@@ -38,11 +40,38 @@ export function findPredecessor(
   return dropped.find((old) => sharesData(old, spec)) ?? dropped[0]
 }
 
-/** Returns true if the tags show that `spec` has an older version. `16` and `16.4` cannot be compared. */
-export function hasOlderTag(spec: ServiceSpec | undefined, than: ServiceSpec | undefined): boolean {
-  const [own = [], other = []] = [spec, than].map((each) =>
-    /:(?:v|pg)?(\d+(?:\.\d+)*)[^/]*$/.exec(formatImage(each))?.[1]?.split('.').map(Number),
-  )
-  const at = own.findIndex((part, index) => part !== other[index])
-  return at >= 0 && (own[at] ?? 0) < (other[at] ?? 0)
+/** What the names of two images prove about the first one's version. */
+export type VersionOrder = 'older' | 'newer' | 'unknown' | 'other-repository'
+
+/**
+ * Compares the tags of two images of one repository. A tag may name several versions, as `0.8.0-pg17` does. It is `older`
+ * if any of them is, and `newer` only if none may be older. `16` and `16.4` cannot be compared.
+ */
+export function compareImages(spec: ServiceSpec | undefined, than: ServiceSpec | undefined): VersionOrder {
+  const own = parseImage(spec)
+  const other = parseImage(than)
+  if (own.repository !== other.repository) return 'other-repository'
+  const orders = own.versions.map((version, index) => compareVersions(version, other.versions[index] ?? []))
+  if (orders.includes('older')) return 'older'
+  const isComparable = own.pattern === other.pattern && !orders.includes('unknown')
+  return isComparable && orders.includes('newer') ? 'newer' : 'unknown'
+}
+
+/** Digits within a word, such as a commit's id, are no version. */
+const VERSION = /(?<=(?:^|[-_])(?:v|pg|ts)?)\d{1,4}(?:\.\d+)*(?=$|[-_])/g
+
+function parseImage(spec: ServiceSpec | undefined) {
+  const { name, tag } = splitReference(formatImage(spec))
+  // An image that a deployer has loaded has a prefix with that user's name.
+  const repository = name.startsWith(BUILT_PREFIX) ? BUILT_PREFIX : canonical(name.replace(/^[^/]+\.invalid\//, ''))
+  const versions = (tag.match(VERSION) ?? []).map((version) => version.split('.').map(Number))
+  return { repository, versions, pattern: tag.replaceAll(VERSION, '#') }
+}
+
+function compareVersions(own: readonly number[], other: readonly number[]): 'older' | 'same' | 'newer' | 'unknown' {
+  for (const [index, part] of own.entries()) {
+    const otherPart = other[index]
+    if (otherPart !== undefined && part !== otherPart) return part < otherPart ? 'older' : 'newer'
+  }
+  return own.length === other.length ? 'same' : 'unknown'
 }

@@ -15,7 +15,7 @@ import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostData, describeStranding } from '../../volumes/index.ts'
 import { planCopyStep } from './copies.ts'
-import { findPredecessor, formatImage, hasOlderTag, isOtherServer } from './databases.ts'
+import { compareImages, findPredecessor, formatImage, isOtherServer } from './databases.ts'
 import { checkInfluence, planTakeovers } from './deployers.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
@@ -137,14 +137,17 @@ export function listNetworks(view: ReadView, services: readonly ReleaseService[]
 
 function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): void {
   for (const { name, spec } of services) {
-    const newer = services.find(
-      ({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase) && hasOlderTag(spec, before),
-    )?.before
-    if (newer === undefined) continue
-    const Text =
-      `${name} would start ${formatImage(spec)} on files that the newer ${formatImage(newer)} has opened. ` +
-      'An older database may refuse such files, or damage them'
-    draft.questions.push({ ID: `older-database:${name}`, Text })
+    const old = services.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))?.before
+    const order = old && compareImages(spec, old)
+    const start = `${name} would start ${formatImage(spec)} on files that`
+    const risk = 'An older database may refuse such files, or damage them'
+    if (order === 'older') {
+      const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
+      draft.questions.push({ ID: `older-database:${name}`, Text })
+    } else if (order === 'other-repository') {
+      const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
+      draft.questions.push({ ID: `other-database:${name}`, Text })
+    }
   }
 }
 

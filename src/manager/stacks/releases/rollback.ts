@@ -12,7 +12,7 @@ import { isPaused } from '../../orchestrator/update-status.ts'
 import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostData, runsDatabase } from '../../volumes/index.ts'
-import { formatImage, hasOlderTag, imageOf, isOtherServer } from './databases.ts'
+import { compareImages, formatImage, imageOf, isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
@@ -184,7 +184,7 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
     const last = [...running, ...since].find(
       (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
     )
-    if (last === undefined || !isOther(last) || hasOlderTag(last, entry.spec)) return entry
+    if (last === undefined || !isOther(last) || compareImages(entry.spec, last) === 'newer') return entry
     const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
     if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
       throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
