@@ -5,7 +5,8 @@ import { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { compareImages } from '../../../../../src/manager/stacks/releases/databases.ts'
 import { ReleaseScene, toRequest, toRollback } from '../../../../sim/release-scene.ts'
 
-const toSpec = (image: string) => ServiceSpec.fromPartial({ task: { runtime: { $case: 'container', value: { image } } } })
+const toSpec = (image: string) =>
+  ServiceSpec.fromPartial({ task: { runtime: { $case: 'container', value: { image } } } })
 
 for (const [image, than, order] of [
   ['postgres:15', 'docker.io/library/postgres:16@sha256:1', 'older'],
