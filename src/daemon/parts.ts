@@ -1,7 +1,7 @@
 /**
  * Creates the parts of the node daemon, and lists them in the order of their start.
  *
- * Each part receives only what it needs, so the compiler checks the order. A part that calls back into a later one
+ * Each part declares what it needs, so the compiler checks the order. A part that calls back into a later one
  * receives a function, which it must not call before its start.
  */
 import { join } from 'node:path'
@@ -28,14 +28,43 @@ import { createUsagePart } from './wiring/metrics.ts'
 import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 
+/** What the parts of a single machine need from later parts. */
+interface LaterParts {
+  readonly node: cluster.NodeAccess
+  /** Sends the node's description to the managers again. */
+  readonly describe: () => void
+  readonly keepsForFailover: (imageId: string) => boolean
+  readonly engineHooks: Pick<Parameters<typeof local.createEngine>[1], 'beforeStart' | 'keepLog' | 'onAction'>
+}
+
+type LocalParts = ReturnType<typeof createLocalParts>
+type MemberParts = LocalParts & ReturnType<typeof createMemberParts>
+type AllParts = MemberParts & ReturnType<typeof createFeatures>
+
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
+  const localParts = createLocalParts(basics, machine, {
+    node: { identity: () => all.swarm.identity(), worker: () => all.agent.worker },
+    describe: () => all.agent.describe(),
+    keepsForFailover: (imageId) => all.standby.keeps(imageId),
+    engineHooks: {
+      beforeStart: (containerId) => all.replicator.beforeStart(containerId),
+      keepLog: (log, file) => all.logs.keep(log, file),
+      onAction: (action, seconds) => all.metrics.recordAction(action, seconds),
+    },
+  })
+  const member = { ...localParts, ...createMemberParts(basics, localParts, () => all.features) }
+  const all: AllParts = { ...member, ...createFeatures(basics, member) }
+  const api = createApi(basics, { ...all, clusterLogs: all.logs.cluster, upload: all.releaseImages.upload })
+  return { stages: listStages(basics, all, api), bus: all.bus }
+}
+
+/** Creates what runs containers on this machine, also without a swarm. */
+function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterParts) {
+  const { node, describe } = later
   const { clock, configuration } = basics
   const { dataRoot } = configuration
   const eventLog = new EventLog(basics, join(dataRoot, 'events'))
   const bus = createEventBus(clock, eventLog)
-  const describe = (): void => agent.describe()
-  const node: cluster.NodeAccess = { identity: () => swarm.identity(), worker: () => agent.worker }
-
   const remapping = remappingOf(configuration)
   const devices = new DeviceCatalog(configuration.cdiFolders)
   const plugins = local.createPlugins(basics, {
@@ -52,7 +81,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     usersOf: (imageId) => [
       ...engine.imageUsers(imageId),
       ...builder.usersOf(imageId),
-      ...(standby.keeps(imageId) ? [FAILOVER_USER] : []),
+      ...(later.keepsForFailover(imageId) ? [FAILOVER_USER] : []),
     ],
   })
   const attachments = cluster.createAttachments(basics, { node, engine: () => engine })
@@ -65,9 +94,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     plane,
     devices,
     attachments,
-    beforeStart: (containerId) => replicator.beforeStart(containerId),
-    keepLog: (log, file) => logs.keep(log, file),
-    onAction: (action, seconds) => metrics.recordAction(action, seconds),
+    ...later.engineHooks,
   })
   const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots })
   const buildkit = local.createBuildkit(basics, { machine, builder })
@@ -75,143 +102,104 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const disk = local.createDiskWatch(basics, { machine, bus, describe })
   const proxy = cluster.createProxy(basics, { node, engine, plane, images, describe })
 
+  const events = { eventLog, bus }
+  const containers = { remapping, devices, plugins, plane, volumes, images, attachments, engine }
+  return { machine, node, describe, ...events, ...containers, builder, buildkit, collection, disk, proxy }
+}
+
+/** Creates what makes the machine a member of a swarm. */
+function createMemberParts(basics: Basics, parts: LocalParts, features: () => readonly NodePart[]) {
+  const { clock } = basics
+  const { node, bus, plugins } = parts
   const swarm = cluster.createSwarm(basics, {
     findsTwin: (query) => peers.twins.finds(query),
     settled: (identity, signal) => untilSettled({ clock, control, agent, clusterEvents }, identity, signal),
   })
   const control = cluster.createControl(basics, { swarm })
   const peers = cluster.createPeers(basics, { node, control })
-  const { replicator, standby } = createReplicator(basics, {
-    node,
-    swarm,
-    peers,
-    bus,
-    volumes,
-    plane,
-    engine,
-    images,
-    collection,
-  })
+  const { replicator, standby } = createReplicator(basics, { ...parts, swarm, peers })
   const agent = cluster.createAgent(basics, {
-    images,
-    engine,
-    plane,
-    collection,
+    ...parts,
     swarm,
     peers,
-    describeNode: () =>
-      cluster.describeThisNode(basics, {
-        machine,
-        plane,
-        plugins,
-        volumes,
-        replicator,
-        devices,
-        disk,
-        proxy,
-        swarm,
-        peers,
-      }),
-    features: () => features.flatMap((part) => part.workerFeature ?? []),
+    describeNode: () => cluster.describeThisNode(basics, { ...parts, replicator, swarm, peers }),
+    features: () => features().flatMap((part) => part.workerFeature ?? []),
     volumes: createVolumeComponents({
-      node,
-      volumes,
-      engine,
-      extensions: () => features.flatMap((part) => part.volumeExtension ?? []),
+      ...parts,
+      extensions: () => features().flatMap((part) => part.volumeExtension ?? []),
     }),
   })
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
-  const usage = createUsagePart(basics, { control, peers, swarm, engine, proxy, disk })
-  const metrics = cluster.createMetrics(basics, { machine, bus, engine, swarm, ofCluster: () => usage.prometheus() })
-  const historyStore = cluster.createHistoryStore(basics, { swarm, peers })
-  const logs = createLogPart(basics, { control, peers, engine })
+  return { swarm, control, peers, replicator, standby, agent, globalNetworks, clusterEvents }
+}
+
+/** Creates the features that no other part needs, except the API. A new feature of the node adds one line. */
+function createFeatures(basics: Basics, parts: MemberParts) {
+  const { clock } = basics
+  const { dataRoot } = basics.configuration
+  const { agent, devices, engine, proxy, replicator, volumes } = parts
+  const usage = createUsagePart(basics, parts)
+  const metrics = cluster.createMetrics(basics, { ...parts, ofCluster: () => usage.prometheus() })
+  const historyStore = cluster.createHistoryStore(basics, parts)
+  const logs = createLogPart(basics, parts)
   const backups = createBackupPart(basics, {
-    control,
-    peers,
-    swarm,
-    engine,
-    images,
-    volumes,
+    ...parts,
     snapshot: (names) => replicator.snapshot(names),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
-  const releaseImages = createReleaseImagesPart(basics, { control, peers, swarm, builder, images, plane, collection })
+  const releaseImages = createReleaseImagesPart(basics, parts)
   const status: NodePart = createStatusPart(basics, {
-    control,
-    peers,
-    swarm,
-    proxy,
-    engine,
+    ...parts,
     places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
     faults: () => collectWarnings(features.filter((part) => part !== status)),
     networkProblems: () => agent.worker?.networkProblems() ?? [],
   })
 
-  /** Nothing above needs these. A new feature of the node adds one line. */
   const features: readonly NodePart[] = [
-    attachments,
-    collection,
-    clusterEvents,
+    parts.attachments,
+    parts.collection,
+    parts.clusterEvents,
     usage,
     metrics,
-    createHistoryPart(basics, { control, swarm, historyStore }),
+    createHistoryPart(basics, { ...parts, historyStore }),
     logs,
     backups,
     releaseImages,
-    cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
-    replicationFeature(replicator, standby),
-    createVolumeMoves(basics, { peers, volumes, disk }),
-    createDataAnswers(basics, { peers, volumes }),
+    cluster.createNodeRoutes(basics, parts),
+    replicationFeature(replicator, parts.standby),
+    createVolumeMoves(basics, parts),
+    createDataAnswers(basics, parts),
     status,
-    createMachinesPart(basics, { control, peers, swarm, proxy }),
+    createMachinesPart(basics, parts),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },
-    { start: () => devices.watch(clock, describe), stop: () => devices.stop() },
-    { stop: () => globalNetworks.stop() },
-    loopPart(cluster.createTagAnswers(basics, { control, images, swarm })),
-    loopPart(cluster.createIpamAnswers(basics, { control, plugins, swarm })),
+    { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
+    { stop: () => parts.globalNetworks.stop() },
+    loopPart(cluster.createTagAnswers(basics, parts)),
+    loopPart(cluster.createIpamAnswers(basics, parts)),
   ]
-  const api = createApi(basics, {
-    machine,
-    features,
-    bus,
-    images,
-    builder,
-    buildkit,
-    volumes,
-    plugins,
-    disk,
-    devices,
-    engine,
-    plane,
-    proxy,
-    swarm,
-    agent,
-    control,
-    peers,
-    metrics,
-    historyStore,
-    clusterLogs: logs.cluster,
-    upload: releaseImages.upload,
-  })
+  return { features, metrics, historyStore, logs, releaseImages }
+}
 
-  const stages: Stages = [
-    [eventLog, local.forwardEvents({ bus, engine, images, volumes, describe })],
+function listStages(basics: Basics, parts: AllParts, api: NodePart): Stages {
+  const { eventLog, remapping, plugins, plane, images, volumes, disk, builder, buildkit } = parts
+  const { peers, replicator, proxy, features } = parts
+  return [
+    [eventLog, local.forwardEvents(parts)],
     [{ start: () => remapping?.start() }, { start: () => plugins.managed.start() }],
     [plane, images, volumes, { stop: () => peers.stop() }],
     [{ stop: (options) => plugins.stop(options) }, replicator],
-    [local.enginePart(basics, { engine })],
+    [local.enginePart(basics, parts)],
     [{ start: () => plugins.follow() }, { stop: (options) => proxy.stop(options) }],
     [
       disk,
       { start: () => builder.start(), stop: () => builder.stop().then(() => buildkit.stop()) },
-      cluster.membershipPart({ agent, swarm, proxy }),
+      cluster.membershipPart(parts),
       ...features,
       api,
     ],
     [restartAnnouncement(replicator)],
   ]
-  return { stages, bus }
 }

@@ -37,10 +37,12 @@ export interface SwarmCommands {
   init(request: InitParameters): Promise<string>
   join(request: JoinParameters): Promise<void>
   restore(request: RestoreParameters): Promise<string>
-  snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
   leave(options: { readonly force: boolean }): Promise<void>
+  readonly manager: {
+  snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
   unlock(unlockKey: string): Promise<void>
   unlockKey(): Promise<string>
+}
 }
 
 /** The manager's calls for the cluster. On other nodes, each call fails with Docker's message. */
@@ -70,7 +72,7 @@ export function swarmRoutes(deps: SwarmRouteDeps): readonly ApiRoute[] {
       method: 'GET',
       path: '/swarm/unlockkey',
       role: 'admin',
-      handle: async (ctx) => ctx.json(200, { UnlockKey: await deps.swarm.unlockKey() }),
+      handle: async (ctx) => ctx.json(200, { UnlockKey: await deps.swarm.manager.unlockKey() }),
     },
     { method: 'POST', path: '/swarm/snapshot', role: 'admin', long: true, handle: (ctx) => snapshot(ctx, deps) },
     { method: 'POST', path: '/swarm/restore', role: 'admin', long: true, handle: (ctx) => restore(ctx, deps) },
@@ -141,7 +143,7 @@ const BACKUP_KEY_HEADER = 'x-essaim-backup-key'
  * the HTTP status. If the stream breaks off, the incomplete file cannot be restored.
  */
 async function snapshot(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const pieces = swarm.snapshot(parseBackupKey(ctx), ctx.signal)[Symbol.asyncIterator]()
+  const pieces = swarm.manager.snapshot(parseBackupKey(ctx), ctx.signal)[Symbol.asyncIterator]()
   const first = await pieces.next()
   const rest = async function* (): AsyncGenerator<Uint8Array, void> {
     for (let next = first; next.done !== true; next = await pieces.next()) yield next.value.data
@@ -171,6 +173,6 @@ function parseBackupKey(ctx: RouteContext): string {
 
 async function unlock(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
   const body = (await readBody(ctx, 'POST /swarm/unlock')) as { readonly UnlockKey?: string }
-  await swarm.unlock(body.UnlockKey ?? '')
+  await swarm.manager.unlock(body.UnlockKey ?? '')
   ctx.empty(200)
 }

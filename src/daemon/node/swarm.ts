@@ -1,5 +1,5 @@
 /**
- * Controls the node's membership in a swarm: init, join, leave, unlock, its identity and its manager process.
+ * Controls the node's membership in a swarm: init, join, leave, its identity and its manager process.
  *
  * Guarantees:
  * - `<data-root>/swarm/state.json` is written only after a successful init or join. A failed or killed attempt leaves
@@ -14,16 +14,14 @@
  * Callers must pass each `CertificateNotice` of the agent's session to `noticeCertificate`, its managers to
  * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
  */
-import type { Client } from '@grpc/grpc-js'
 import { endsWithin } from '../../shared/base/clock.ts'
 import type { EssaimError } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
-import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
-import type { Cluster } from '../../../proto/gen/objects.ts'
-import { CertificateFiles, requestRenewal, roleName, swarmLocked } from '../../manager/ca/index.ts'
+import { ManagerPhase } from '../../../proto/gen/local.ts'
+import { CertificateFiles, requestRenewal, roleName } from '../../manager/ca/index.ts'
 import { backupKeyBytes } from '../../manager/backup/state/index.ts'
-import { clusterSeenBy, managerCounts, fetchMetrics, stopForRestart, untilServing } from '../manager/questions.ts'
+import { managerCounts, stopForRestart } from '../manager/questions.ts'
 import { toManagerConfiguration } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters } from '../../api/routes/swarm.ts'
@@ -32,29 +30,20 @@ import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
 import { addressesOf, NodeIdentityStore } from './identity-store.ts'
 import { ownAddresses } from './own-addresses.ts'
+import { OwnManager } from './own-manager.ts'
 import { isUnspecified, joinHostPort } from './addresses.ts'
 import type { SwarmComponents, SwarmIdentity, SwarmOptions, SwarmStatus } from './contract.ts'
-import {
-  alreadyInSwarm,
-  copiedNode,
-  leaveLocked,
-  managerLeaves,
-  managerNotReady,
-  noSwarmForManager,
-  notInSwarm,
-  notLocked,
-  workerNotManager,
-} from './refusals.ts'
+import { alreadyInSwarm, leaveLocked, managerLeaves, notInSwarm } from './refusals.ts'
 import { SwarmState, type KnownManager } from './record.ts'
 import { swarmStatus } from './status.ts'
-import { JOIN_TIMEOUT_MS, SwarmEntry } from './swarm-entry.ts'
+import { SwarmEntry } from './swarm-entry.ts'
 
-/** Enough for a restarted manager to read its log, unless the log is very long. */
-const MANAGER_START_MS = 15_000
 /** Time limit for `settled`. The agent's first session normally takes 0.5 s. */
 const SETTLE_MS = 5_000
 
 export class SwarmNode {
+  /** The way to this node's manager process. */
+  readonly manager: OwnManager
   readonly #components: SwarmComponents
   readonly #options: SwarmOptions
   readonly #state: SwarmState
@@ -67,7 +56,6 @@ export class SwarmNode {
   readonly #stopping = new AbortController()
   /** Why the cluster has removed this node. '' if it has not. */
   #removal = ''
-  #resumed: Promise<void> = Promise.resolve()
 
   constructor(components: SwarmComponents, options: SwarmOptions) {
     this.#components = components
@@ -105,10 +93,7 @@ export class SwarmNode {
       },
       options,
     )
-    this.#supervisor.onState((state) => {
-      const isRestarting = state === undefined && this.#supervisor.running
-      if (isRestarting) this.#resumed = this.ready()
-    })
+    this.manager = new OwnManager({ membership: this.#membership, supervisor: this.#supervisor, loop: this.#loop, stopping: this.#stopping.signal })
   }
 
   /** Continues from the last run: adopts or starts the manager, and reports the identity. */
@@ -124,7 +109,7 @@ export class SwarmNode {
       // manager.json, but that file is overwritten when the manager starts.
       await this.#state.removeBackup()
       await this.#loop.resume()
-      this.#resumed = this.ready()
+      this.manager.expectStart()
     })
   }
 
@@ -171,32 +156,6 @@ export class SwarmNode {
   }
 
   /**
-   * Returns the cluster object from the leader, for `docker info`. Undefined if this node is not a manager or nobody
-   * answers in time.
-   */
-  cluster(): Promise<Cluster | undefined> {
-    return clusterSeenBy(this.#supervisor)
-  }
-
-  /** Returns undefined if this node is not a manager, or its manager does not answer in time. */
-  managerMetrics(): Promise<ManagerMetrics | undefined> {
-    return fetchMetrics(this.#supervisor)
-  }
-
-  /**
-   * Returns the channel for calls to the cluster.
-   * @throws Docker's error if this node is not a manager or its manager is not ready
-   */
-  controlChannel(): Client {
-    if (!this.#membership.record) throw noSwarmForManager()
-    if (this.#membership.record.twin !== undefined) throw copiedNode(this.#membership.record.twin)
-    const phase = this.#supervisor.state?.phase
-    if (phase === ManagerPhase.LOCKED) throw swarmLocked()
-    if (phase === ManagerPhase.RUNNING) return this.#supervisor.channel()
-    throw this.#membership.record.role === 'manager' ? managerNotReady() : workerNotManager()
-  }
-
-  /**
    * Returns the address to which this machine connects for a manager. For its own manager it uses the listen address if
    * the machine itself does not have the advertised address or port.
    */
@@ -206,32 +165,6 @@ export class SwarmNode {
     const { advertise, listen } = record
     if (this.#addresses.isOwn && advertise.port === listen.port) return address
     return joinHostPort({ host: isUnspecified(listen.host) ? '127.0.0.1' : listen.host, port: listen.port })
-  }
-
-  /**
-   * Waits while this node's manager starts, for a limited time. Does not reject: `controlChannel` then reports the
-   * problem.
-   */
-  async ready(signal?: AbortSignal): Promise<void> {
-    const isStarting = (phase: ManagerPhase | undefined): boolean =>
-      phase === undefined || phase === ManagerPhase.STARTING || phase === ManagerPhase.JOINING
-    const { record } = this.#membership
-    const isManager = record?.role === 'manager' && record.twin === undefined && !this.#loop.isRemovedFromGroup
-    if (!isManager || this.#supervisor.failure !== '' || !isStarting(this.#supervisor.state?.phase)) return
-    const limits = [this.#stopping.signal, AbortSignal.timeout(MANAGER_START_MS), ...(signal ? [signal] : [])]
-    await this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)).catch(() => undefined)
-  }
-
-  /**
-   * Resolves when a restarted manager serves again, is locked or has failed. Unlike `ready`, all callers share one time
-   * limit, so a manager without a majority delays them only just after the restart of essaimd or of its own process.
-   */
-  resumed(): Promise<void> {
-    return this.#resumed
-  }
-
-  get managerPid(): number | undefined {
-    return this.#supervisor.pid
   }
 
   // ------------------------------------------------------------------------------------------ commands
@@ -259,12 +192,6 @@ export class SwarmNode {
     return restored
   }
 
-  /** Returns an encrypted backup of the cluster as a stream. @throws Docker's error if this node is not a manager */
-  snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }> {
-    this.controlChannel()
-    return this.#supervisor.stream(LocalManagerService.snapshot, { key }, signal)
-  }
-
   async join(request: JoinParameters): Promise<void> {
     await this.#queue.run(() => this.#entry.join(request))
     await this.#settled()
@@ -283,22 +210,6 @@ export class SwarmNode {
       this.#membership.emit()
     })
     await this.#settled()
-  }
-
-  async unlock(unlockKey: string): Promise<void> {
-    if (!this.#membership.record) throw notInSwarm()
-    if (this.#supervisor.state?.phase !== ManagerPhase.LOCKED) throw notLocked()
-    await this.#supervisor.call(LocalManagerService.unlock, { unlockKey })
-    // The new phase may arrive later than the answer.
-    const limit = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(JOIN_TIMEOUT_MS)])
-    await this.#supervisor.waitFor(({ phase }) => phase !== ManagerPhase.LOCKED, limit)
-    await untilServing(this.#supervisor, JOIN_TIMEOUT_MS, this.#stopping.signal)
-  }
-
-  /** Returns '' if the swarm is not autolocked. */
-  async unlockKey(): Promise<string> {
-    this.controlChannel()
-    return (await this.#supervisor.call(LocalManagerService.getUnlockKey, {})).unlockKey
   }
 
   // ------------------------------------------------------------------------------------------ events from the agent

@@ -101,7 +101,7 @@ const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
 export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, swarm, bus, clock } = parts
-  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
   const resolver = createImageResolver(images, otherNodes(parts))
   return [
     ...systemRoutes(systemDeps(parts)),
@@ -127,7 +127,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
     // on that. So these routes wait for the manager.
     ...clusterRoutes(parts, control, resolver).map((route): ApiRoute => ({
       ...route,
-      handle: (ctx) => swarm.resumed().then(() => route.handle(ctx)),
+      handle: (ctx) => swarm.manager.resumed().then(() => route.handle(ctx)),
     })),
   ]
 }
@@ -172,7 +172,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
         // Throws unless this node has a running manager.
-        swarm.controlChannel()
+        swarm.manager.controlChannel()
         return clusterNetworks(control)
       },
       now: () => clock.wallMs(),
@@ -193,7 +193,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
 }
 
 export function otherNodes({ peers, swarm, clock }: Pick<RouteParts, 'peers' | 'swarm' | 'clock'>): OtherManagers {
-  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
   return {
     peers,
     remoteEngine: (nodeId) => remoteEngine(peers, nodeId),
@@ -227,7 +227,7 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 
 export function systemDeps(parts: RouteParts): SystemDeps {
   const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
-  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,

@@ -157,9 +157,9 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
  * @param agentFailure why the node's agent does not work; '' if it does
  */
 export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise<SwarmInfo> {
-  await swarm.resumed()
+  await swarm.manager.resumed()
   const status = swarm.status()
-  const cluster = await swarm.cluster()
+  const cluster = await swarm.manager.cluster()
   // As in Docker, the join tokens are not shown.
   const { JoinTokens: _tokens, ...shown } = cluster === undefined ? { JoinTokens: undefined } : apiSwarm(cluster)
   return {

@@ -15,12 +15,12 @@ const TIMEOUT_MS = 5_000
  * do not answer in time: a prune must work when a full disk has stopped them.
  */
 export async function imagesOfServices(
-  swarm: Pick<SwarmNode, 'resumed'>,
+  swarm: Pick<SwarmNode, 'manager'>,
   control: Pick<ControlClient, 'listServices'>,
 ): Promise<readonly string[]> {
   const signal = AbortSignal.timeout(TIMEOUT_MS)
   try {
-    await untilAborted(swarm.resumed(), signal)
+    await untilAborted(swarm.manager.resumed(), signal)
     const { services } = await control.listServices({ filters: {} }, signal)
     return services.flatMap(({ spec, previousSpec }) => [...imagesOf(spec), ...imagesOf(previousSpec)])
   } catch {

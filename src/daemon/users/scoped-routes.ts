@@ -102,7 +102,7 @@ export function createUserDeps(
   const { swarm, clock, clusterLogs, peers } = parts
   const images: string[] = []
   const control = createControlClient({
-    channel: () => swarm.controlChannel(),
+    channel: () => swarm.manager.controlChannel(),
     errorOf: fromServiceError,
     clock,
     user: { userId: user.id, images },

@@ -45,7 +45,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   const logger = basics.logger.child({ part: 'backups' })
   const workspace = new Workspace(join(configuration.dataRoot, 'backup'))
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
-  const snapshotState = (key: string, signal: AbortSignal) => swarm.snapshot(key, signal)
+  const snapshotState = (key: string, signal: AbortSignal) => swarm.manager.snapshot(key, signal)
   const readRepositories: BackupComponents['readRepositories'] = async (key, file) =>
     (await import('../../manager/backup/state/index.ts')).readRepositories(key, file)
   const ofState = { snapshotState, readRepositories }

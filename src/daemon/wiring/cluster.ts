@@ -108,8 +108,8 @@ export function createSwarm(
 
 export function createControl({ clock }: Basics, { swarm }: { swarm: SwarmNode }): ControlClient {
   return createControlClient({
-    channel: () => swarm.controlChannel(),
-    ready: (signal) => swarm.ready(signal),
+    channel: () => swarm.manager.controlChannel(),
+    ready: (signal) => swarm.manager.ready(signal),
     errorOf: fromServiceError,
     clock,
   })
@@ -292,7 +292,7 @@ export function createMetrics(
         clusterId: swarm.identity()?.clusterId ?? '',
         manager: swarm.status().manager,
       }),
-      manager: () => swarm.managerMetrics(),
+      manager: () => swarm.manager.metrics(),
       ofCluster,
     },
     { address: configuration.metricsAddress },

@@ -256,16 +256,16 @@ test('a node uses and reports a changed address, although an encrypted network k
 test('an unlocked manager with autolock recovers its cluster without asking for the key', LIMIT, async () => {
   const alone = await swarm.add()
   await alone.init({ spec: ClusterSpec.fromPartial({ autoLockManagers: true }) })
-  const key = await alone.swarm.unlockKey()
+  const key = await alone.swarm.manager.unlockKey()
   assert.notEqual(key, '')
   await alone.init({ forceNewCluster: true })
-  assert.equal(await alone.swarm.unlockKey(), key)
+  assert.equal(await alone.swarm.manager.unlockKey(), key)
 })
 
 test('a manager that stops right after a rotation of the unlock key needs the new key', LIMIT, async () => {
   const alone = await swarm.add()
   await alone.init({ spec: ClusterSpec.fromPartial({ autoLockManagers: true }) })
-  const oldKey = await alone.swarm.unlockKey()
+  const oldKey = await alone.swarm.manager.unlockKey()
   // The first attempt to encrypt the files with the new key fails. So the work is not done when the manager stops.
   const folder = join(alone.dataRoot, 'swarm/certificates')
   renameSync(folder, `${folder}.away`)
@@ -273,7 +273,7 @@ test('a manager that stops right after a rotation of the unlock key needs the ne
   const { meta, spec } = await alone.cluster()
   const rotation = { rotateWorkerToken: false, rotateManagerToken: false, rotateUnlockKey: true }
   await alone.control.updateCluster({ version: meta?.version ?? 0, spec, ...rotation })
-  const newKey = await alone.swarm.unlockKey()
+  const newKey = await alone.swarm.manager.unlockKey()
   await until(
     'the attempt has failed',
     () => readFile(join(alone.dataRoot, 'manager.log'), 'utf8'),
@@ -283,7 +283,7 @@ test('a manager that stops right after a rotation of the unlock key needs the ne
   renameSync(`${folder}.away`, folder)
   await alone.stopDaemon()
   await alone.start()
-  await alone.swarm.ready()
-  await assert.rejects(alone.swarm.unlock(oldKey), { code: 'invalid-unlock-key' })
-  await alone.swarm.unlock(newKey)
+  await alone.swarm.manager.ready()
+  await assert.rejects(alone.swarm.manager.unlock(oldKey), { code: 'invalid-unlock-key' })
+  await alone.swarm.manager.unlock(newKey)
 })

@@ -181,10 +181,10 @@ test(
     await using swarm = new TestSwarm()
     const one = await swarm.add()
     const id = await one.init()
-    const pid = one.swarm.managerPid
+    const pid = one.swarm.manager.pid
     await one.restartDaemon()
     assert.equal((await one.nodes()).length, 1)
-    assert.equal(one.swarm.managerPid, pid)
+    assert.equal(one.swarm.manager.pid, pid)
     assert.equal(one.id, id)
 
     await one.stopDaemon()
@@ -195,7 +195,7 @@ test(
       () => one.nodes(),
       (nodes) => nodes.length === 1,
     )
-    assert.notEqual(one.swarm.managerPid, pid)
+    assert.notEqual(one.swarm.manager.pid, pid)
     assert.equal(one.id, id)
   },
 )
@@ -320,7 +320,7 @@ test('an autolocked manager waits for its key, and reports it', LIMIT, async () 
   await using swarm = new TestSwarm()
   const one = await swarm.add()
   await one.init({ spec: { autoLockManagers: true } })
-  const key = await one.swarm.unlockKey()
+  const key = await one.swarm.manager.unlockKey()
   assert.match(key, /^SWMKEY-1-/)
   assert.match(readFileSync(path.join(one.dataRoot, 'swarm/certificates/swarm-node.key'), 'utf8'), /ENCRYPTED/)
 
@@ -333,12 +333,12 @@ test('an autolocked manager waits for its key, and reports it', LIMIT, async () 
   )
   await assert.rejects(one.nodes(), { code: 'swarm-locked', message: /Swarm is encrypted and needs to be unlocked/ })
   await assert.rejects(one.swarm.leave({ force: false }), { message: /Swarm is encrypted and locked/ })
-  await assert.rejects(one.swarm.unlock('SWMKEY-1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA'), {
+  await assert.rejects(one.swarm.manager.unlock('SWMKEY-1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA'), {
     code: 'invalid-unlock-key',
   })
-  await one.swarm.unlock(key)
+  await one.swarm.manager.unlock(key)
   assert.equal((await one.nodes()).length, 1)
-  await assert.rejects(one.swarm.unlock(key), { code: 'not-locked' })
+  await assert.rejects(one.swarm.manager.unlock(key), { code: 'not-locked' })
 })
 
 test('a worker can leave, a manager needs --force, and no cluster data stays on disk', LIMIT, async () => {

@@ -82,8 +82,8 @@ export class TestNode {
     mkdirSync(this.dataRoot, { recursive: true })
     this.#swarm = this.#make()
     this.control = createControlClient({
-      channel: () => this.#swarm.controlChannel(),
-      ready: (signal) => this.#swarm.ready(signal),
+      channel: () => this.#swarm.manager.controlChannel(),
+      ready: (signal) => this.#swarm.manager.ready(signal),
       errorOf: fromServiceError,
       clock: systemClock(),
     })
@@ -207,12 +207,12 @@ export class TestNode {
   /** Returns an encrypted backup of the cluster. */
   async backup(key: string): Promise<Buffer> {
     const pieces: Uint8Array[] = []
-    for await (const { data } of this.#swarm.snapshot(key, AbortSignal.timeout(TIMEOUT_MS))) pieces.push(data)
+    for await (const { data } of this.#swarm.manager.snapshot(key, AbortSignal.timeout(TIMEOUT_MS))) pieces.push(data)
     return Buffer.concat(pieces)
   }
 
   killManager(): void {
-    const pid = this.#swarm.managerPid
+    const pid = this.#swarm.manager.pid
     if (pid === undefined) throw new Error('there is no manager process')
     process.kill(pid, 'SIGKILL')
   }

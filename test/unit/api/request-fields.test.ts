@@ -122,13 +122,15 @@ before(async () => {
       join: async (request) => {
         await keep('join')(request)
       },
+manager: {
       unlock: async (key) => {
+      unlockKey: async () => '',
+      snapshot: async function* () {
+},
         await keep('unlock')(key)
       },
       leave: async () => undefined,
-      unlockKey: async () => '',
       restore: keep('restore'),
-      snapshot: async function* () {
         yield { data: Buffer.from('sealed') }
       },
     },
