@@ -8,7 +8,6 @@ import type {
   VolumeRestoreRequest,
 } from '../../shared/api-types/backups.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { instantMs } from '../../shared/base/units.ts'
@@ -102,11 +101,6 @@ function onlyOwn(ctx: RouteContext, overview: BackupOverview): BackupOverview {
 
 async function withTarget(ctx: RouteContext, { control }: BackupRouteDeps): Promise<BackupOverview> {
   const overview = await control.getBackups({}, ctx.signal)
-  if (deployerOf(ctx)) {
-    // A leader with an earlier build would not check the deployer's rights.
-    const { featureLevel } = await control.getCluster({ reference: '' }, ctx.signal)
-    requireLevel(featureLevel, OWN_KEYS_LEVEL, 'deployers can make and restore backups')
-  }
   if (overview.settings?.target) return onlyOwn(ctx, overview)
   throw failedPrecondition('backups-off', 'the cluster has no backups: run "essaim backup enable --to URL"')
 }

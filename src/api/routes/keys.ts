@@ -6,7 +6,6 @@ import type { OwnKeyRequest, PasskeyRequest, UserKey } from '../../shared/api-ty
 import type { UserCertificateReply } from '../../shared/api-types/users.ts'
 import { createCode, hashSecret } from '../../shared/base/bearer-tokens.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { callerOf, formatAddress, readAccess, readLinkUser, readRemoval, sendCertificate } from './users.ts'
@@ -33,8 +32,6 @@ export function keyRoutes(deps: KeyRouteDeps): readonly ApiRoute[] {
     method,
     path,
     async handle(ctx) {
-      // A leader with an earlier build would ignore what is new in these calls.
-      if (method !== 'GET') await requireKeyLevel(ctx, deps)
       ctx.json(200, await answer(ctx))
     },
   })
@@ -51,11 +48,6 @@ export function keyRoutes(deps: KeyRouteDeps): readonly ApiRoute[] {
       return {}
     }),
   ]
-}
-
-async function requireKeyLevel({ signal }: RouteContext, { control }: KeyRouteDeps): Promise<void> {
-  const { featureLevel } = await control.getCluster({ reference: '' }, signal)
-  requireLevel(featureLevel, OWN_KEYS_LEVEL, 'users can manage their keys')
 }
 
 const toTime = (ms: number): string => new Date(ms).toISOString()

@@ -3,7 +3,6 @@ import type { Readable } from 'node:stream'
 import { mayDeploy, hasRole, refusal } from '../../shared/access/index.ts'
 import type { MissingFiles } from '../../shared/api-types/releases.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { RELEASES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { TREE_DIGEST } from '../../stacks/file-trees/format.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -42,8 +41,6 @@ async function upload(ctx: RouteContext, deps: ReleaseBuildDeps): Promise<void> 
   if (!TREE_DIGEST.test(tree))
     throw invalidArgument('bad-tree', 'the name of a tree is sha256: and 64 hexadecimal digits')
   if (ctx.user && !isDeployer(ctx, stack)) throw refusal(ctx.user, '', `deploy the stack ${stack}`, ['Stacks', stack])
-  const { featureLevel } = await deps.control.getCluster({ reference: '' }, ctx.signal)
-  requireLevel(featureLevel, RELEASES_LEVEL, 'the cluster can build images')
   ctx.json(200, { Missing: await deps.upload(stack, tree, ctx.bodyStream) } satisfies MissingFiles)
 }
 

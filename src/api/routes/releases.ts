@@ -9,8 +9,7 @@ import {
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
 import { isPlaceholder } from '../../shared/base/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs } from '../../shared/api-types/releases.ts'
-import { EssaimError, failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
-import { RELEASES_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
@@ -49,10 +48,7 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
     path: `/stacks/{name}/${path}`,
     role,
     handle: async (ctx) =>
-      ctx.json(
-        method === 'POST' && path === 'releases' ? 201 : 200,
-        JSON.parse((await call(ctx).catch(explainOldLeader)).json),
-      ),
+      ctx.json(method === 'POST' && path === 'releases' ? 201 : 200, JSON.parse((await call(ctx)).json)),
   })
   return [
     {
@@ -60,17 +56,13 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       path: '/stacks',
       role: 'viewer',
       handle: async (ctx) =>
-        ctx.json(
-          200,
-          JSON.parse((await control.listReleases(readSelector(ctx), ctx.signal).catch(explainOldLeader)).json),
-        ),
+        ctx.json(200, JSON.parse((await control.listReleases(readSelector(ctx), ctx.signal)).json)),
     },
     {
       method: 'GET',
       path: '/stacks/{name}',
       role: 'deployer',
-      handle: async (ctx) =>
-        ctx.json(200, await readSpecs(deps, readSelector(ctx), ctx.signal).catch(explainOldLeader)),
+      handle: async (ctx) => ctx.json(200, await readSpecs(deps, readSelector(ctx), ctx.signal)),
     },
     route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
     route('POST', 'releases', 'deployer', async (ctx) =>
@@ -110,13 +102,6 @@ export async function readSpecs(
     Volumes: [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))],
     Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
   }
-}
-
-/** A leader of an earlier build does not know these calls. */
-export function explainOldLeader(error: unknown): never {
-  if (error instanceof EssaimError && error.class === 'not-implemented' && error.code === 'rpc-failed')
-    requireLevel(RELEASES_LEVEL - 1, RELEASES_LEVEL, 'stacks can have releases')
-  throw error
 }
 
 function readSelector({ params, user }: RouteContext): ReleaseSelector {

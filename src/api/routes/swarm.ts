@@ -39,10 +39,10 @@ export interface SwarmCommands {
   restore(request: RestoreParameters): Promise<string>
   leave(options: { readonly force: boolean }): Promise<void>
   readonly manager: {
-  snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
-  unlock(unlockKey: string): Promise<void>
-  unlockKey(): Promise<string>
-}
+    snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
+    unlock(unlockKey: string): Promise<void>
+    unlockKey(): Promise<string>
+  }
 }
 
 /** The manager's calls for the cluster. On other nodes, each call fails with Docker's message. */

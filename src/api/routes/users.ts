@@ -25,7 +25,6 @@ import type {
   UserRemoval,
 } from '../../shared/api-types/users.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { requireLevel, USER_LIMITS_LEVEL } from '../../shared/base/feature-level.ts'
 import { MAX_QUERY_RECORDS } from '../../monitoring/history/contract.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -144,17 +143,10 @@ async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promi
     imageBytes: Limits.ImageBytes ?? 0,
     workersOnly: Limits.WorkersOnly || undefined,
   })
-  if (spec.workersOnly) await requireWorkersOnly(ctx, control)
   const version = reference === '' ? 0 : parseVersion(ctx, 'user')
   const user = await control.putUser({ reference, version, spec }, ctx.signal)
   await settle()
   return userToJson(user)
-}
-
-/** A leader with an earlier build would drop the setting. */
-async function requireWorkersOnly({ signal }: RouteContext, control: ControlClient): Promise<void> {
-  const { featureLevel } = await control.getCluster({ reference: '' }, signal)
-  requireLevel(featureLevel, USER_LIMITS_LEVEL, 'tasks can be kept off the managers')
 }
 
 export const callerOf = ({ user, proof = '' }: RouteContext): UserCaller | undefined =>

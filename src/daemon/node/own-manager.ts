@@ -118,5 +118,4 @@ export class OwnManager {
     this.controlChannel()
     return (await this.#supervisor.call(LocalManagerService.getUnlockKey, {})).unlockKey
   }
-
 }

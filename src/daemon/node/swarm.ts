@@ -93,7 +93,12 @@ export class SwarmNode {
       },
       options,
     )
-    this.manager = new OwnManager({ membership: this.#membership, supervisor: this.#supervisor, loop: this.#loop, stopping: this.#stopping.signal })
+    this.manager = new OwnManager({
+      membership: this.#membership,
+      supervisor: this.#supervisor,
+      loop: this.#loop,
+      stopping: this.#stopping.signal,
+    })
   }
 
   /** Continues from the last run: adopts or starts the manager, and reports the identity. */

@@ -101,7 +101,11 @@ const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
 export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, swarm, bus, clock } = parts
-  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({
+    channel: () => swarm.manager.controlChannel(),
+    errorOf: fromServiceError,
+    clock,
+  })
   const resolver = createImageResolver(images, otherNodes(parts))
   return [
     ...systemRoutes(systemDeps(parts)),
@@ -193,7 +197,11 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
 }
 
 export function otherNodes({ peers, swarm, clock }: Pick<RouteParts, 'peers' | 'swarm' | 'clock'>): OtherManagers {
-  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({
+    channel: () => swarm.manager.controlChannel(),
+    errorOf: fromServiceError,
+    clock,
+  })
   return {
     peers,
     remoteEngine: (nodeId) => remoteEngine(peers, nodeId),
@@ -227,7 +235,11 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 
 export function systemDeps(parts: RouteParts): SystemDeps {
   const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
-  const control = createControlClient({ channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock })
+  const control = createControlClient({
+    channel: () => swarm.manager.controlChannel(),
+    errorOf: fromServiceError,
+    clock,
+  })
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,

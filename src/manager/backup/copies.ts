@@ -143,7 +143,7 @@ export function startCopies(
         const node = view.get('node', nodeId) as Node
         // `missing` keeps the node from creating it empty.
         const created = { ...newVolume({ id, ...plan }, node), claims: plan.claims, missing: true }
-        view.create('volume', withOwner(view, { ...created, hostname, namedFor }, nameOfNode(node)))
+        view.create('volume', withOwner({ ...created, hostname, namedFor }, nameOfNode(node)))
         const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
         startOperation(view, [view.get('volume', id) as Volume], { ...operation, nodeId, kind })
         return id

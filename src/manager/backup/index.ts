@@ -16,7 +16,6 @@ import type {
 } from '../../../proto/gen/backup.ts'
 import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
-import { requireLevel, RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { countRestores } from './state/index.ts'
@@ -47,7 +46,6 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
     getRecoveryPlan: async () => store.view(planRecovery),
     getRestoreTest: async ({ volumeIds }: RestoreTestRequest) =>
       store.view((view) => {
-        requireLevel(levelOf(view), RESTORE_TESTS_LEVEL, 'backups can be tested')
         return findTestedServices(
           view,
           volumeIds.flatMap((id) => view.get('volume', id) ?? []),
@@ -57,7 +55,6 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
     async updateBackups(request: UpdateBackupsRequest): Promise<BackupOverview> {
       await store.update((view) => {
         const cluster = view.cluster()
-        if (request.testsOff === true) requireLevel(levelOf(view), RESTORE_TESTS_LEVEL, 'tests can be turned off')
         const backup = changeSettings(view, request, store.clock.wallMs())
         const automationPaused = request.resume ? undefined : cluster?.automationPaused
         if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup, automationPaused })
@@ -96,8 +93,6 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
   }
 }
 
-const levelOf = (view: ReadView): number => view.cluster()?.featureLevel ?? 0
-
 function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: number): BackupSettings {
   const current = settingsOf(view)
   const {
@@ -124,7 +119,7 @@ function changeSettings(view: ReadView, request: UpdateBackupsRequest, nowMs: nu
     enabled,
     target,
     schedule,
-    scheduleSet: current.scheduleSet || (request.schedule !== undefined && levelOf(view) >= RESTORE_TESTS_LEVEL),
+    scheduleSet: current.scheduleSet || request.schedule !== undefined,
     keep,
     testsOff,
     recoveryTimeMs: mayWrite ? 0 : recoveryTimeMs,

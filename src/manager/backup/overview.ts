@@ -1,7 +1,6 @@
 /** Computes what is backed up when. Pure. */
 import { BackupItem, VolumeSource, type BackupOverview } from '../../../proto/gen/backup.ts'
 import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
-import { RESTORE_TESTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { formatStrayData } from '../../shared/base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
@@ -86,7 +85,7 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
   const settings = settingsOf(view)
   const readOnly = isReadOnly(view)
   const isActive = settings.enabled && !readOnly
-  const isTesting = isActive && !settings.testsOff && (view.cluster()?.featureLevel ?? 0) >= RESTORE_TESTS_LEVEL
+  const isTesting = isActive && !settings.testsOff
   const facts: Facts = { view, settings, isActive, isTesting, times: parseSchedule(settings.schedule), nowMs }
   const volumes = volumeItems(facts)
   const items = [...(settings.target ? clusterItems(facts, volumes) : []), ...volumes]

@@ -1,7 +1,7 @@
 /** Stores the results of backups, and applies the retention rules. Pure. */
 import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
-import { RESTORE_TESTS_LEVEL, WHOLE_RESTORES_LEVEL } from '../../shared/base/feature-level.ts'
+import { WHOLE_RESTORES_LEVEL } from '../../shared/base/feature-level.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import {
@@ -26,8 +26,6 @@ export function applyResult(view: WriteView, { repository: id, outcome }: Backup
   if (outcome === undefined) return
   if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL)
     outcome = { ...outcome, value: { ...outcome.value, badLink: undefined } }
-  if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < RESTORE_TESTS_LEVEL)
-    outcome = { ...outcome, value: { ...outcome.value, holeBytes: 0, stray: undefined } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
   const stored = storedRepository(view, id)
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored

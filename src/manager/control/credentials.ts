@@ -4,15 +4,12 @@ import { Credential } from '../../../proto/gen/objects.ts'
 import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
 import { conflict, failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
-import { OWN_KEYS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { badField } from './refusals.ts'
 
 export const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
 /** A link and what it becomes count as one. */
 const MAX_CREATORS = 50
-
-export const storesCredentials = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= OWN_KEYS_LEVEL
 
 /**
  * Returns undefined for the local socket. A request with a stolen key may be on its way while an admin removes the key, so

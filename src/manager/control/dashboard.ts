@@ -12,12 +12,11 @@ import {
 import type { HeldCredential } from '../../shared/access/index.ts'
 import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { hostsOf, sourcesOfServices } from '../../shared/http-routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import { findCaller, inherit, isAdmin, MAX_VALID_MS, storesCredentials } from './credentials.ts'
+import { findCaller, inherit, isAdmin, MAX_VALID_MS } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
 import { changeSettings, createSettings, findUser, setDashboardDomain } from './users.ts'
@@ -82,13 +81,12 @@ export function dashboardHandlers(parts: ControlParts) {
 }
 
 function requireEntrance(view: ReadView, isForKey: boolean): void {
-  const { api, featureLevel = 0 } = view.cluster() ?? {}
+  const api = view.cluster()?.api
   if (!isForKey && !api?.dashboardDomain)
     throw failedPrecondition('dashboard-disabled', 'links need a domain: run "essaim dashboard enable" first')
   if (!isForKey) return
   if (api?.enabled !== true)
     throw failedPrecondition('api-disabled', 'keys need the API: run "essaim api enable" first')
-  requireLevel(featureLevel, OWN_KEYS_LEVEL, 'links can make keys')
 }
 
 /** Only an admin's link sets a new last date. One for the dashboard gives no more time than the user's keys have. */
@@ -180,8 +178,7 @@ function putSession(view: WriteView, user: StoredUser, draft: UserSession, nowMs
     throw failedPrecondition('user-expired', `user ${nameOf(user)} has expired: ${advice}`)
   }
   const lifeMs = draft.started ? SESSION_MS : draft.makesKey ? KEY_LINK_MS : LINK_MS
-  const credential = storesCredentials(view) ? draft.credential : undefined
-  const session = { ...draft, credential, createdAtMs: nowMs, notAfterMs: Math.min(lastMs, nowMs + lifeMs) }
+  const session = { ...draft, createdAtMs: nowMs, notAfterMs: Math.min(lastMs, nowMs + lifeMs) }
   const all = [...user.sessions.filter((each) => each.id !== session.id && each.notAfterMs > nowMs), session]
   const sessions = [true, false].flatMap((kind) => all.filter(({ started }) => started === kind).slice(-MAX_SESSIONS))
   view.update('user', { ...user, sessions })

@@ -6,12 +6,11 @@ import type { Credential, StoredUser, StoredUser_Certificate as Certificate } fr
 import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import { OWN_KEYS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { signApiLeaf } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { checkName, endLinksOf, findCaller, inherit, isAdmin, listAllCredentials } from './credentials.ts'
-import { listDependents, MAX_VALID_MS, removeCredentials, storesCredentials } from './credentials.ts'
+import { listDependents, MAX_VALID_MS, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing } from './refusals.ts'
 import { changeSettings, findUser, requireSettings } from './users.ts'
@@ -29,7 +28,7 @@ export function keyHandlers(parts: ControlParts) {
       await store.update((view) => {
         const user = view.get('user', userId)
         const key = user?.certificates.find(({ fingerprint, next }) => [fingerprint, next?.fingerprint].includes(proof))
-        if (user === undefined || key === undefined || !storesCredentials(view)) return
+        if (user === undefined || key === undefined) return
         const current = key.next?.fingerprint === proof ? key.next : key
         const used = { ...current, credential: { ...credentialOfKey(key), usedAtMs: systemClock.wallMs() } }
         view.update('user', { ...user, certificates: user.certificates.map((each) => (each === key ? used : each)) })
@@ -41,7 +40,6 @@ export function keyHandlers(parts: ControlParts) {
     async addPasskey({ caller, passkey }: AddPasskeyRequest): Promise<Empty> {
       const id = newClusterObjectId(random)
       await store.update((view) => {
-        requireLevel(view.cluster()?.featureLevel ?? 0, OWN_KEYS_LEVEL, 'users can have passkeys')
         const nowMs = systemClock.wallMs()
         const session = findCaller(view, caller, nowMs)
         if (session?.kind !== 'session' || passkey === undefined) throw badField('', 'a passkey needs a session')
@@ -156,7 +154,7 @@ function planIssue(
   if (renewableMs < 0 || renewableMs > MAX_VALID_MS)
     throw badField('RenewableSeconds', 'the last date is within 10 years')
   const user = findUser(view, request.user)
-  const lastDateMs = nowMs + Math.max(validMs, storesCredentials(view) ? renewableMs : 0)
+  const lastDateMs = nowMs + Math.max(validMs, renewableMs)
   const terms = { ...inherit(caller, user.id, nowMs), name: checkName(name), lastDateMs, keyLifeMs: validMs }
   const store: KeyPlan['store'] = (writable, issued) => {
     // Whoever had an old key may have made the others with it.
@@ -190,7 +188,7 @@ function planRenewal({ user, proof, notAfterMs, lastDateMs, keyLifeMs }: HeldCre
 function addKey(view: WriteView, user: StoredUser, issued: Certificate, terms: Credential): void {
   const kept = user.certificates.filter((key) => (key.next ?? key).notAfterMs > terms.createdAtMs)
   if (kept.length >= MAX_KEYS) throw tooMany(user, 'keys')
-  const credential = storesCredentials(view) ? { ...terms, id: toKeyId(issued.fingerprint) } : undefined
+  const credential = { ...terms, id: toKeyId(issued.fingerprint) }
   view.update('user', { ...user, certificates: [...kept, { ...issued, credential }] })
 }
 

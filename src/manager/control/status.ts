@@ -11,7 +11,6 @@ import {
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
-import { ALERT_CA_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -71,8 +70,6 @@ export function createStatusHandlers(components: StatusComponents) {
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
       store.update((view) => {
         const targets = listTargets(view)
-        if (request.caPem !== '')
-          requireLevel(view.cluster()?.featureLevel ?? 0, ALERT_CA_LEVEL, 'an alert target can have --ca-cert')
         const name = chooseName(targets, request)
         const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: clock.wallMs() }
         writeTargets(view, [...targets, target])

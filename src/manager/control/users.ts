@@ -13,7 +13,6 @@ import {
 } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
-import { requireLevel, STACK_GRANTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
@@ -86,7 +85,6 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
   const id = nameOf({ spec })
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
   await parts.store.update((view) => {
-    requireLevel(view.cluster()?.featureLevel ?? 0, STACK_GRANTS_LEVEL, 'stacks can have grants')
     const stack = id.slice(STACK_ACCOUNT.length)
     const [source] = view.byName('gitSource', stack)
     if (source)

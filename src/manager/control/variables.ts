@@ -5,7 +5,6 @@
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { requireLevel, STACK_VARIABLES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import type { ControlParts } from './parts.ts'
 
@@ -27,7 +26,6 @@ export function variableHandlers({ store }: ControlParts) {
     async updateStackVariables(request: StackVariablesRequest, { caller }: CallContext): Promise<Empty> {
       validate(request)
       await store.update((view) => {
-        requireLevel(view.cluster()?.featureLevel ?? 0, STACK_VARIABLES_LEVEL, 'a stack can have variables')
         const [source] = view.byName('gitSource', request.stack)
         if (source !== undefined)
           throw invalidArgument(

@@ -8,7 +8,6 @@ import type { RebootForecast, RebootForecastRequest } from '../../../proto/gen/m
 import { Maintenance, type Cluster } from '../../../proto/gen/objects.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
-import { MAINTENANCE_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { describeMaintenance } from '../../shared/problems/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -66,8 +65,7 @@ export function createMaintenanceHandlers({ store, random, raft }: MaintenanceCo
   }
 }
 
-function start({ maintenance, featureLevel, spec }: Cluster, wanted: Maintenance, nowMs: number): Maintenance {
-  requireLevel(featureLevel, MAINTENANCE_LEVEL, 'the cluster can upgrade and reboot its nodes')
+function start({ maintenance, spec }: Cluster, wanted: Maintenance, nowMs: number): Maintenance {
   if (maintenance && isOpen(maintenance.state))
     throw conflict(
       'maintenance-open',

@@ -1,7 +1,6 @@
 /** Handlers for GetCluster and UpdateCluster. Replies contain no keys. */
 import type { Clock } from '../../shared/base/clock.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { MAINTENANCE_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ControlService, UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import type { Cluster, ClusterSpec, JoinTokens, RootCa } from '../../../proto/gen/objects.ts'
@@ -44,8 +43,6 @@ export function createClusterHandlers(components: ClusterHandlerComponents): Clu
         // `rootCa` was computed from `seen`, outside this transaction. It is out of date if the cluster has changed.
         if (cluster.meta?.version !== seen.meta?.version) throw outOfSequence()
         requireSpecSeen(cluster.meta, request.version)
-        if (spec.encryptOverlays || spec.repository)
-          requireLevel(cluster.featureLevel, MAINTENANCE_LEVEL, 'a swarm can have a repository or encrypt all overlays')
         view.update('cluster', updatedCluster(cluster, { ...request, spec }, rootCa, random))
       }, signal)
       return withoutKeys(store.view((view) => clusterOf(view, '')))

@@ -1,6 +1,5 @@
 /** Creates tasks. */
 import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
@@ -36,7 +35,6 @@ export function newTask(input: NewTask): Task {
   const { service, cluster, slot, nodeId, desiredState, startAfterMs, nowMs, random } = input
   const id = newClusterObjectId(random)
   const spec = service.spec
-  const level = cluster?.featureLevel ?? 0
   const writes = writableMounts(spec?.task).length > 0
   const readyPorts = readyPortsOf(service)
   return {
@@ -73,7 +71,7 @@ export function newTask(input: NewTask): Task {
     volumeIds: [],
     ...(readyPorts && { readyPorts }),
     exclusive: writes && !mayOverlap(service),
-    ...(writes && level >= DATABASES_LEVEL && { sharesDatabase: service.keepsSharing === true }),
+    ...(writes && { sharesDatabase: service.keepsSharing === true }),
     ...(input.lostNodes ? { lostNodes: input.lostNodes } : {}),
   }
 }

@@ -6,7 +6,6 @@ import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requestText, selectDevices } from '../../shared/base/device-requests.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
-import { OVERLAY_TABLE_LEVEL } from '../../shared/base/feature-level.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
@@ -224,19 +223,17 @@ const maxReplicas: Filter = ({ maxReplicasPerNode }) =>
 
 /**
  * Refuses nodes that could lose their own addresses or routes to the task's networks. That concerns the networks of
- * plugins, and overlays on nodes with an earlier version.
+ * plugins: overlays have a routing table of their own.
  */
 const networks: Filter = ({ networkIds }, cluster) => {
-  const subnets = networkIds.flatMap((id) => cluster.subnetsOf(id))
+  const subnets = networkIds.flatMap((id) => (cluster.pluginOf(id) === undefined ? [] : cluster.subnetsOf(id)))
   if (subnets.length === 0) return []
-  const ofPlugins = networkIds.flatMap((id) => (cluster.pluginOf(id) === undefined ? [] : cluster.subnetsOf(id)))
   return [
     {
       kind: 'subnet',
       passes: ({ node }) => {
         const local = node.description?.localSubnets ?? []
-        const risky = (node.description?.featureLevel ?? 0) < OVERLAY_TABLE_LEVEL ? subnets : ofPlugins
-        return !local.some((held) => risky.some((subnet) => cidrTextsOverlap(held, subnet)))
+        return !local.some((held) => subnets.some((subnet) => cidrTextsOverlap(held, subnet)))
       },
       explain: (nodes) => `network address range in use by the host ${onNodes(nodes)}`,
     },

@@ -4,7 +4,6 @@
  */
 import { MountType, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -62,7 +61,7 @@ export class CopyNeeds {
   /** Returns why the volume's tasks could not start on the node, as a clause after its name. '' if they could. */
   findLack(view: ReadView, volume: Volume, nodeId: string): string {
     const node = view.get('node', nodeId)
-    if (node === undefined || (view.cluster()?.featureLevel ?? 0) < DATABASES_LEVEL) return ''
+    if (node === undefined) return ''
     const { tasks } = groupOf(view, volume)
     // During a move, the replacements already hold the room on that node.
     const bound = volume.operation ? [] : tasks.map((task) => ({ ...task, volumeNodeId: nodeId }))

@@ -58,7 +58,7 @@ function findFirstReplica(view: ReadView, task: Placed): string | undefined {
 function bindToData(view: ReadView, task: Placed): Binding {
   if (trackedMounts(task.spec).length === 0) return UNBOUND
   const service = view.get('service', task.serviceId)
-  const leavesData = mayLeaveData(view, service, claimedBy(view, task))
+  const leavesData = mayLeaveData(service, claimedBy(view, task))
   const claimed = leavesData ? [] : claimedBy(view, task)
   // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
   const shared = sharedByCluster(view, task).filter(({ name }) => claimed.every((volume) => volume.name !== name))

@@ -12,7 +12,6 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import {
   findServiceDatabase,
   formatDatabaseInUse,
@@ -198,8 +197,7 @@ export function listSharingServers(view: ReadView): readonly (readonly Task[])[]
     !hasSharedLabel({ spec: task.spec, serviceAnnotations: view.get('service', task.serviceId)?.spec?.annotations }) &&
     task.volumeIds.every((id) => view.get('volume', id)?.labels[SHARED_LABEL] !== 'true')
   // A node that enforces the rule has read the scripts, and would not have started a second server.
-  const isChecked = ({ nodeId, sharesDatabase }: Task): boolean =>
-    sharesDatabase === false && (view.get('node', nodeId)?.description?.featureLevel ?? 0) >= DATABASES_LEVEL
+  const isChecked = ({ sharesDatabase }: Task): boolean => sharesDatabase === false
   const isServer = (task: Task): boolean =>
     task.status?.container?.database === undefined
       ? listDataFolders(task.spec).length > 0 && !isChecked(task)

@@ -20,9 +20,7 @@ export function listDisplaced(
     .filter((volume) => {
       const owner = view.get('node', volume.nodeId)
       const isUp = owner !== undefined && owner.status?.state !== NodeState.DOWN
-      return (
-        isUp && belongsOn(before.task, owner) && !belongsOn(after.task, owner) && !mayLeaveData(view, service, [volume])
-      )
+      return isUp && belongsOn(before.task, owner) && !belongsOn(after.task, owner) && !mayLeaveData(service, [volume])
     })
     .map((volume) => groupOf(view, volume))
     .filter(({ services }) => services.some(({ id }) => id === service?.id))

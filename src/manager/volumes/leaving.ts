@@ -1,7 +1,6 @@
 /** Decides when a slot may leave its data behind, and start with an empty volume. Pure. */
 import { NodeState, TaskState, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
-import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { volumeKeys, type WriteView } from '../store/index.ts'
 import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
 
 /** The permissions must fit into the transaction of the update. */
@@ -10,11 +9,9 @@ const MAX_PERMITTED = 90
 const nameOf = (service: Service | undefined): string => service?.spec?.annotations?.name ?? ''
 
 /** @param volumes those of one slot */
-export function mayLeaveData(view: ReadView, service: Service | undefined, volumes: readonly Volume[]): boolean {
+export function mayLeaveData(service: Service | undefined, volumes: readonly Volume[]): boolean {
   const policy = movePolicyOf(service)
   if (policy !== 'empty') return policy === 'cache'
-  // Managers of an earlier version cannot store the permission. For them, the label stays in force.
-  if ((view.cluster()?.featureLevel ?? 0) < DATABASES_LEVEL) return true
   return volumes.some(({ claims }) => claims.some((claim) => claim.serviceName === nameOf(service) && claim.mayLeave))
 }
 
@@ -26,7 +23,7 @@ export function mayLeaveData(view: ReadView, service: Service | undefined, volum
  */
 export function permitEmptyStart(view: WriteView, service: Service): readonly string[] {
   const isNew = movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
-  if (!isNew || (view.cluster()?.featureLevel ?? 0) < DATABASES_LEVEL) return []
+  if (!isNew) return []
   const name = nameOf(service)
   const pending = [...view.tasks({ serviceId: service.id })].filter(
     ({ status, desiredState }) => status?.state === TaskState.PENDING && desiredState <= TaskState.COMPLETE,

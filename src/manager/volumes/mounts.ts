@@ -11,7 +11,6 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../shared/base/errors.ts'
-import { DATABASES_LEVEL } from '../../shared/base/feature-level.ts'
 import { expandTemplate } from '../../shared/service-spec/templates.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
@@ -119,12 +118,11 @@ export function findNameOn(view: ReadView, user: VolumeUser, source: string, nod
 }
 
 /** Returns the volume with another owner, or with its owner's new hostname. */
-export function withOwner(view: ReadView, volume: Volume, owner: NodeName): Volume {
+export function withOwner(volume: Volume, owner: NodeName): Volume {
   const { name, nodeId, hostname } = volume
   const isOutdated =
     (nodeId !== owner.nodeId && name.includes(nodeId)) || (hostname !== owner.hostname && name.includes(hostname))
-  const isStorable = (view.cluster()?.featureLevel ?? 0) >= DATABASES_LEVEL
-  return { ...volume, ...owner, ...(isOutdated && isStorable && { namedFor: volume.namedFor ?? { nodeId, hostname } }) }
+  return { ...volume, ...owner, ...(isOutdated && { namedFor: volume.namedFor ?? { nodeId, hostname } }) }
 }
 
 export function slotsClaiming({ claims }: Volume, serviceName: string): readonly number[] {

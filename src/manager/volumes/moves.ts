@@ -85,7 +85,7 @@ export function needsMove(view: ReadView, volume: Volume): boolean {
   const owner = view.get('node', volume.nodeId)
   if (owner === undefined) return false
   return servicesUsing(view, volume).some(
-    (service) => !isGlobalUser(volume, service) && !mayLeaveData(view, service, [volume]) && mustLeave(service, owner),
+    (service) => !isGlobalUser(volume, service) && !mayLeaveData(service, [volume]) && mustLeave(service, owner),
   )
 }
 

@@ -81,7 +81,7 @@ export function commitOperation(view: WriteView, operationId: string): void {
     const { replication: record, epoch } = volume
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
-      ...withOwner(view, volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
+      ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
       secretHash,
       driver,
       epoch: epoch + 1,

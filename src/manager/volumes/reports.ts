@@ -99,7 +99,7 @@ function describe({ driver, labels }: FoundVolume): Pick<Volume, 'driver' | 'lab
 function refresh(view: WriteView, volume: Volume, node: Node, found: FoundVolume): void {
   const { sizeBytes, hasContainers, generation } = found
   const next = {
-    ...withOwner(view, volume, nameOfNode(node)),
+    ...withOwner(volume, nameOfNode(node)),
     sizeBytes: sizeBytes < 0 ? volume.sizeBytes : sizeBytes,
     hasContainers,
     generation,
@@ -119,7 +119,7 @@ function hasLeft(view: WriteView, nodeId: string): boolean {
 /** Gives a volume to the node that has its secret: the old owner has joined again with a new id. */
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
-  let next: Volume = { ...withOwner(view, volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
+  let next: Volume = { ...withOwner(volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
   // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
     for (const slot of slots)

@@ -38,7 +38,7 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
   const service = view.get('service', task.serviceId)
   const node = view.get('node', task.nodeId)
-  if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || mayLeaveData(view, service, volumes))
+  if (service === undefined || node === undefined || task.slot === GLOBAL_SLOT || mayLeaveData(service, volumes))
     return 'free'
   return volumes.some(({ unmovable }) => unmovable !== '') && mustLeave(service, node) ? 'stranded' : 'anchored'
 }

@@ -11,55 +11,16 @@ import { failedPrecondition } from './errors.ts'
 export const FEATURE_LEVEL = 8
 
 /** The level of the oldest build that can be in a cluster with this one. What it supports needs no check. */
-export const OLDEST_LEVEL = 6
-
-/** Needed for `ResourceRequirements.devices` and `Mount.image_subpath`, which an earlier build drops. */
-export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
+export const OLDEST_LEVEL = 7
 
 /** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
 export const PORT_ADDRESS_LEVEL = 6
 
-/**
- * Needed for `Release` and `ReleaseContent` objects, which an earlier build cannot read, and for `JobStatus.stopped` and
- * `Service.start_first_version`.
- */
-export const RELEASES_LEVEL = 7
-
-/** Needed for `GitSource` objects, which an earlier build cannot read. */
-export const GIT_LEVEL = 7
-
-/** Needed for `StackVariables` objects, which an earlier build cannot read. */
-export const STACK_VARIABLES_LEVEL = 7
-
-/**
- * Needed for `Task.shares_database`, `Service.keeps_sharing`, `ContainerStatus.database`, `Volume.named_for`,
- * `VolumeClaim.may_leave` and `VolumeCopy.lacks`, which an earlier build drops.
- */
+/** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
-
-/** From this level on, a node keeps overlays out of its main routing table, so they may overlap with its networks. */
-export const OVERLAY_TABLE_LEVEL = 7
-
-/** Needed for `UserSpec.workers_only`, which an earlier build drops. */
-export const USER_LIMITS_LEVEL = 7
-
-/** Needed for the accounts of stacks, which an earlier build would take for users, and whose limits it would ignore. */
-export const STACK_GRANTS_LEVEL = 7
-
-/** Needed for `Credential`, passkeys, links that make keys, and `Backup.extra`, which an earlier build drops. */
-export const OWN_KEYS_LEVEL = 7
 
 /** Needed for `DataOrigin`, `PointOrder` and restores from points. A node keeps points only for volumes with an origin. */
 export const RESTORE_POINTS_LEVEL = 8
-
-/** Needed for `AlertTarget.ca_pem`, which an earlier build drops. */
-export const ALERT_CA_LEVEL = 7
-
-/** Needed for restore tests, and for the new fields of `Backup` and `BackupSettings`, which an earlier build drops. */
-export const RESTORE_TESTS_LEVEL = 7
-
-/** Needed for `Cluster.maintenance`, `Node.eviction`, and the spec's `encrypt_overlays` and `repository`. */
-export const MAINTENANCE_LEVEL = 7
 
 /** Needed for `Release.lost_images`, `Backup.bad_link` and `Backup.origin`, which an earlier build drops. */
 export const WHOLE_RESTORES_LEVEL = 8

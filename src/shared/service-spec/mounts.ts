@@ -1,7 +1,6 @@
 /** The fields of a mount, and the rules for all mounts of a container. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import { notImplemented } from '../base/errors.ts'
-import { DEVICES_AND_IMAGE_MOUNTS_LEVEL } from '../base/feature-level.ts'
 import type { Mount } from '../api-types/containers.ts'
 import {
   checked,
@@ -92,11 +91,7 @@ export const MOUNT = table(stored.Mount.create({ type: stored.MountType.BIND }),
   group<stored.Mount>(
     'ImageOptions',
     'options of an image mount',
-    [
-      safeRow('Subpath', 'imageSubpath', zeroAsOmitted(text), 'path in the image to mount', {
-        level: DEVICES_AND_IMAGE_MOUNTS_LEVEL,
-      }),
-    ],
+    [safeRow('Subpath', 'imageSubpath', zeroAsOmitted(text), 'path in the image to mount')],
     { since: 48 },
   ),
   safeRow('TmpfsOptions', 'tmpfs', TMPFS_OPTIONS, 'options of a tmpfs mount'),

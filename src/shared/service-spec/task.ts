@@ -1,7 +1,6 @@
 /** The fields of a service's task template. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import { findProblem } from '../base/device-requests.ts'
-import { DEVICES_AND_IMAGE_MOUNTS_LEVEL } from '../base/feature-level.ts'
 import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../api-types/swarm.ts'
 import {
@@ -90,7 +89,6 @@ const RESERVATIONS = reshaped(
       }),
       row('Devices', 'devices', listOf(DEVICE_REQUEST), 'GPUs and other CDI devices (Essaim)', {
         own: true,
-        level: DEVICES_AND_IMAGE_MOUNTS_LEVEL,
         validate: (requests) => requests.map(findProblem).find(Boolean) ?? false,
       }),
     ],

@@ -8,7 +8,6 @@ import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { invalidArgument, notFound, permissionDenied, resourceExhausted } from '../../../shared/base/errors.ts'
-import { GIT_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import type { CallContext, MessageSink } from '../../rpc/contract.ts'
@@ -125,7 +124,6 @@ function update(
   stack: string,
   change: StackGitUpdate,
 ): void {
-  requireLevel(view.cluster()?.featureLevel ?? 0, GIT_LEVEL, 'a stack can follow a repository')
   const [ofPreview] = view.byName('gitSource', stack)
   const current = ofPreview ?? view.get('gitSource', stack) ?? GitSource.create({ id: stack })
   requireDeployer(user, current.id)

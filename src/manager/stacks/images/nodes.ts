@@ -2,7 +2,6 @@
 import { NodeAvailability, NodeRole, NodeState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { BuildSpec, Node, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
-import { RELEASES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isLost } from '../../orchestrator/task-life.ts'
 import { belongsOn, imageArchitecture, memoryForTasks, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -21,10 +20,7 @@ const isLabelled = (node: Node): boolean => node.spec?.annotations?.labels[BUILD
 export const isUsable = (node: Node): boolean => node.status?.state === NodeState.READY && takesImages(node)
 
 const takesImages = ({ description }: Node): boolean =>
-  description !== undefined &&
-  description.peerAddress !== '' &&
-  description.featureLevel >= RELEASES_LEVEL &&
-  !description.diskNearlyFull
+  description !== undefined && description.peerAddress !== '' && !description.diskNearlyFull
 
 /** Sorts by the first rank that differs, highest first. Ties keep their order. */
 function ranked<T>(items: readonly T[], ranks: (item: T) => readonly (number | boolean)[]): readonly T[] {

@@ -3,7 +3,6 @@ import type { LogsReply, LogsRequest } from '../../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
-import { RELEASES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -115,7 +114,6 @@ export class ReleaseLoop extends RoundLoop {
 
   protected async round(signal: AbortSignal): Promise<void> {
     const { store } = this.#components
-    if (store.view((view) => view.cluster()?.featureLevel ?? 0) < RELEASES_LEVEL) return
     await this.#allowForClockJump(signal)
     for (const [stack, atMs] of this.#nextMs) if (atMs <= store.clock.wallMs()) this.#due.add(stack)
     const stacks = [...this.#due].sort()

@@ -9,7 +9,6 @@ import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases
 import { judgeSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../shared/base/errors.ts'
-import { RELEASES_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -51,7 +50,6 @@ export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 
 export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
   const { view } = context
   const { stack, user, target } = request
-  requireLevel(view.cluster()?.featureLevel ?? 0, RELEASES_LEVEL, 'stacks can have releases')
   const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
   actorOf(writer)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')

@@ -129,10 +129,10 @@ for (const [path, value] of INVALID) {
 }
 
 test('a field that older managers would drop needs its feature level', () => {
-  const spec = convert(requestWith('TaskTemplate.ContainerSpec.Mounts[].ImageOptions.Subpath', 'etc'))
-  assert.throws(() => requireFieldLevels(spec, 3), { code: 'feature-level' })
-  requireFieldLevels(spec, 4)
-  requireFieldLevels(convert(requestWith('TaskTemplate.Resources.Reservations.Devices', [])), 3)
+  const withAddress = (address: string) => convert(requestWith('EndpointSpec.Ports[].HostIP', address))
+  assert.throws(() => requireFieldLevels(withAddress('127.0.0.1'), 5), { code: 'feature-level' })
+  requireFieldLevels(withAddress('127.0.0.1'), 6)
+  requireFieldLevels(withAddress(''), 5)
 })
 
 test('a specification that is inspected and sent again is the same', () => {

@@ -33,11 +33,9 @@ test('a test that cannot be made is no failure, and is reported after a day', as
   assert.match(await warnings(), /volume v on a cannot be tested: no space/)
 })
 
-test('no test is due if tests are off, for the cluster or the service, or while a manager has an earlier version', async () => {
-  const old = await database()
-  await old.store.update((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 6 }))
+test('no test is due if tests are off, for the cluster or the service', async () => {
   const labelled = await scene([service('db', [named('v')], { 'essaim.backup.test': 'false' })], [volume('v', ['db'])])
-  for (const { item, save } of [old, labelled, await database({ testsOff: true })]) {
+  for (const { item, save } of [labelled, await database({ testsOff: true })]) {
     await save('volume-v')
     assert.equal((await item('volume-v')).testDueMs, 0)
   }

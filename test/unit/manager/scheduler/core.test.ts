@@ -173,9 +173,9 @@ test('max replicas per node is kept', () => {
   assert.equal(refusals[0]?.reason, 'no suitable node (max replicas per node limit exceed)')
 })
 
-test('a node that routes the network of a task gets it only if its version keeps the two apart', () => {
+test('a node that routes the subnet of a task’s overlay still gets the task', () => {
   const localSubnets = ['10.0.1.128/25']
-  const core = coreWith({ a: { localSubnets, featureLevel: 6 }, b: {}, c: { localSubnets, featureLevel: 7 } })
+  const core = coreWith({ b: {}, c: { localSubnets } })
   core.setNetwork(makeNetwork('net', '10.0.1.0/24'))
   add(core, 4, { networks: ['net'] })
   assert.deepEqual(counts(core.decide(0, 100)), { b: 2, c: 2 })

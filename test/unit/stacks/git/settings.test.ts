@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { StoredUser } from '../../../../proto/gen/objects.ts'
 import type { StackGitUpdate } from '../../../../src/shared/api-types/git.ts'
-import { FEATURE_LEVEL, GIT_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { selectHeads } from '../../../../src/stacks/git/repository.ts'
 import { gitHandlers } from '../../../../src/manager/stacks/git/handlers.ts'
@@ -11,12 +11,12 @@ import { call, startCluster } from '../../manager/control/cluster.ts'
 
 const URL = 'https://git.example.org/shop.git#main'
 
-async function startScene(t: TestContext, featureLevel = FEATURE_LEVEL) {
+async function startScene(t: TestContext) {
   const cluster = await startCluster()
   t.after(() => cluster.stop())
   const { store } = cluster
   await store.update((view) => {
-    view.update('cluster', { ...view.cluster()!, featureLevel })
+    view.update('cluster', { ...view.cluster()!, featureLevel: FEATURE_LEVEL })
     const grants = { Stacks: { values: ['shop'] } }
     for (const id of ['ana', 'mallory'])
       view.create('user', StoredUser.create({ id, spec: { annotations: { name: id }, role: 'deployer', grants } }))
@@ -74,10 +74,6 @@ test("a deployer's consent does not count after the releases get an admin's righ
   assert.equal(source().branches[0]?.confirmed.length, 1)
   await change('', { AdminRights: true })
   assert.deepEqual(source().branches[0]?.confirmed, [])
-})
-
-test('no repository is connected while a manager of an earlier version could lead', async (t) => {
-  await assert.rejects((await startScene(t, GIT_LEVEL - 1)).change('', { URL }), /a stack can follow a repository/)
 })
 
 test('a preview is found among any number of branches, and no pattern holds up the leader', async (t) => {

@@ -2,14 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ReleaseOrigin } from '../../../../../proto/gen/objects.ts'
-import { RELEASES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseLoop } from '../../../../../src/manager/stacks/releases/index.ts'
 import { call, serviceSpec, startCluster } from '../../control/cluster.ts'
 
-test('an existing stack gets its first release at the upgrade, and is forgotten a day after its removal', async (t) => {
+test('a stack of plain services gets a release, and is forgotten a day after its removal', async (t) => {
   const cluster = await startCluster({ loops: false })
   const { store, clock, control } = cluster
   const usage = { reports: () => new Map() }
@@ -24,20 +23,15 @@ test('an existing stack gets its first release at the upgrade, and is forgotten 
     silenceMs: () => 0,
   })
   t.after(() => loop.stop())
-  const setLevel = (featureLevel: number) =>
-    store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel }))
   const originsAfter = async (ms: number): Promise<readonly number[]> => {
     await cluster.settle()
     clock.advance(ms)
     await cluster.settle()
     return store.view((view) => [...view.list('release')].map(({ origin }) => origin))
   }
-  await setLevel(RELEASES_LEVEL - 1)
   await loop.start()
   const annotations = { name: 'shop_web', labels: { [STACK_LABEL]: 'shop' } }
   await control.createService({ spec: serviceSpec('shop_web', { annotations }) }, call)
-  assert.deepEqual(await originsAfter(60_000), [])
-  await setLevel(RELEASES_LEVEL)
   assert.deepEqual(await originsAfter(60_000), [ReleaseOrigin.SERVICES])
   await control.removeService({ reference: 'shop_web', force: false }, call)
   await originsAfter(60_000)
