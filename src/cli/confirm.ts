@@ -2,9 +2,20 @@
 import { createInterface, promises } from 'node:readline'
 import { Writable } from 'node:stream'
 import type { Cli } from './command.ts'
+import { contextInUse, DEFAULT_CONTEXT } from './context/store.ts'
+
+/** Returns the context and its address: `prod (tcp://192.0.2.11:2376)`. */
+function describeCluster(cli: Cli): string {
+  const context = contextInUse(cli.configDir, cli.env, cli.context)
+  const { url } = cli.client().endpoint
+  return context === DEFAULT_CONTEXT ? url : `${context} (${url})`
+}
 
 /** Asks a question on standard output. Returns true only for `y`. The end of the input means no. */
-export async function confirmed({ stdin, stdout }: Cli, question: string): Promise<boolean> {
+export async function confirmed(cli: Cli, question: string): Promise<boolean> {
+  const { stdin, stdout } = cli
+  // A person may have another cluster in mind. Scripts get the same text as from docker.
+  if (stdin.isTTY) stdout.write(`Cluster: ${describeCluster(cli)}\n`)
   stdout.write(`${question} [y/N] `)
   const lines = createInterface({ input: stdin })
   try {

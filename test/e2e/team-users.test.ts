@@ -84,9 +84,10 @@ test('a link makes a key once, on the machine that runs it, and only for the clu
   const code = /\/([\w-]+)\.[\w-]+$/.exec(login)?.[1] ?? ''
   const stranger = users.client({ ca: users.tls('ci').ca })
   assert.equal((await stranger.call('GET /whoami', undefined, { Authorization: `Bearer ${code}` })).status, 401)
-  const output = await users.run('local', on('laptop', `${login} --name laptop; docker service ls; essaim key ls`))
+  const output = await users.run('local', on('laptop', `${login} --name laptop; docker --context essaim service ls; essaim key ls`))
   assert.match(output, /^You are ana[^]*shop_web[^]*ana +key +laptop \*/)
   assert.doesNotMatch(output, / ci /)
+  assert.equal(await users.run('local', on('laptop', 'docker context show; essaim context show')), 'default\nessaim')
   assert.match(await refusalOf('local', on('thief', login)), /already used/)
   assert.ok(!(await users.run('local', 'essaim audit; essaim key ls; essaim user inspect ana')).includes(code))
 })
@@ -98,7 +99,7 @@ test('a key warns before it expires, and a renewal replaces it until the last da
   assert.match(stderr, /^WARNING: your key expires on .*"essaim key renew"/)
   assert.match(stdout, /of user bob expires on/)
   assert.doesNotMatch((await users.try('ci', 'essaim status')).stdout, /bob/)
-  await users.run('local', on('bob', `${section('Renew your key')}; docker node ls`))
+  await users.run('local', on('bob', `${section('Renew your key')}; docker --context essaim node ls`))
   assert.match(await refusalOf('local', on('copy', 'essaim whoami')), /removed or replaced/)
   assert.match(await refusalOf('local', on('bob', 'essaim user link --last-date 99d')), /may not choose how long/)
   await users.run(
@@ -117,7 +118,7 @@ test('removing a key removes the keys that were made with it, but not by acciden
     await users.run('local', 'essaim key rm laptop'),
     'Removed the key laptop of ana\nRemoved the key desktop of ana',
   )
-  assert.match(await refusalOf('local', on('desktop', 'docker node ls')), /removed or replaced/)
+  assert.match(await refusalOf('local', on('desktop', 'docker --context essaim node ls')), /removed or replaced/)
 })
 
 test("the guide's commands grant to a stack", async () => {

@@ -131,6 +131,8 @@ test('one command installs the first manager and makes a context, and a second r
   assert.match(await laptop(INIT), /is the first manager[^]*overlay networks are not encrypted/)
   const id = await laptop('essaim swarm update --dispatcher-heartbeat 5s >/dev/null; essaim node ls --quiet')
   assert.match(await laptop(INIT), /is a manager already/)
+  assert.equal(await laptop('docker context show'), 'default')
+  await laptop('docker context use $(essaim context show)')
   assert.equal(await laptop('docker node ls --quiet'), id)
 })
 

@@ -12,7 +12,7 @@ import {
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { packContext, unpackContext } from '../context/archive.ts'
 import {
-  changeConfig,
+  useContext,
   checkContextName,
   contextInUse,
   readContext,
@@ -31,7 +31,6 @@ import { resolveEndpoint, parseHost } from '../endpoint.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { splitCsv } from '../../shared/syntax/csv.ts'
-import { readConfigFile } from '../config-file.ts'
 import { compileTemplate } from '../output/template.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 
@@ -203,16 +202,13 @@ const ls: CommandSpec = {
 const use: CommandSpec = {
   name: 'use',
   arguments: '<context>',
-  help: 'Set the current docker context',
+  help: 'Set the current context of essaim; that of docker stays',
   async run(cli, [name = '']) {
     if (name !== DEFAULT_CONTEXT) {
       checkContextName(name)
       readContext(cli.configDir, name)
     }
-    changeConfig(cli.configDir, (config) => {
-      if (name === DEFAULT_CONTEXT) delete config['currentContext']
-      else config['currentContext'] = name
-    })
+    useContext(cli.configDir, name)
     cli.stdout.write(`${name}\n`)
     cli.stderr.write(`Current context is now ${JSON.stringify(name)}\n`)
     if ((cli.env['DOCKER_HOST'] ?? '') !== '' && name !== DEFAULT_CONTEXT)
@@ -299,12 +295,8 @@ function removeOne(cli: Cli, name: string, options: OptionValues): void {
   if (!force && !hasContext(configDir, name))
     throw notFound('context', `context ${JSON.stringify(name)} does not exist`)
   // DOCKER_HOST and --context take precedence over `context use`.
-  if (current(cli) === name) {
-    if (!force)
-      throw failedPrecondition('context', `context ${JSON.stringify(name)} is in use, set -f flag to force remove`)
-    if (readConfigFile(configDir).currentContext === name)
-      changeConfig(configDir, (config) => delete config['currentContext'])
-  }
+  if (current(cli) === name && !force)
+    throw failedPrecondition('context', `context ${JSON.stringify(name)} is in use, set -f flag to force remove`)
   removeContext(configDir, name)
 }
 

@@ -5,6 +5,7 @@ import { KEY_LINK_SCHEME } from '../../shared/api-types/keys.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli, OptionValues } from '../command.ts'
 import { ask } from '../confirm.ts'
+import { describeUse } from '../context/store.ts'
 import { eraseCredentials, HUB, registryAuthOf, storeCredentials, storedCredentials } from '../registry-auth.ts'
 import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
@@ -70,7 +71,7 @@ async function joinCluster(cli: Cli, link: string, options: OptionValues): Promi
   const { user, reply, ...stored } = await keys.logIn(cli, link, { context, name })
   cli.stdout.write(
     `You are ${user}, with a new key in the context ${stored.context}. ${keys.describeLife(reply)}\n` +
-      'essaim and docker now use this context. "essaim context use NAME" chooses another.\n',
+      describeUse(stored.context),
   )
   const variable = ['DOCKER_HOST', 'DOCKER_CONTEXT'].find((each) => cli.env[each])
   if (variable !== undefined) cli.stderr.write(`WARNING: ${variable} is set, and overrides the context\n`)

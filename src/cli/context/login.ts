@@ -11,7 +11,7 @@ import { createEngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { parseHost, resolveEndpoint } from '../endpoint.ts'
 import { readOtherManagers } from './managers.ts'
-import { changeConfig, checkContextName, contextInUse, DEFAULT_CONTEXT, hasContext, readContext } from './store.ts'
+import { useContext, checkContextName, contextInUse, DEFAULT_CONTEXT, hasContext, readContext } from './store.ts'
 import { listContexts, readTls, writeContext, type ContextMeta, type TlsMaterial } from './store.ts'
 
 const CONNECT_TIMEOUT_MS = 15_000
@@ -83,7 +83,7 @@ export async function logIn(cli: Cli, link: string, options: LoginOptions = {}) 
   const context = options.context ?? names[0] ?? ''
   writeContext(configDir, toContextMeta(context, user, address), toTlsMaterial(reply, privateKey))
   await useKey(cli, context)
-  changeConfig(configDir, (config) => (config['currentContext'] = context))
+  useContext(configDir, context)
   return { context, user, reply }
 }
 

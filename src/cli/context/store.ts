@@ -1,9 +1,12 @@
 /**
  * Reads and writes Docker's contexts in the client's folder: `contexts/meta/<id>/meta.json` and
- * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name. `config.json` names the current context.
+ * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name. 
+ *
+ * Each client has a current context of its own, so that a login never sends `docker compose up` to production. Docker's
+ * is in `config.json`. Ours is in a file beside it, because `docker` drops the fields that it does not know.
  */
 import { createHash } from 'node:crypto'
-import { mkdirSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { invalidArgument, notFound, systemErrorCode } from '../../shared/base/errors.ts'
 import { readConfigFile, writeConfigFile } from '../config-file.ts'
@@ -122,16 +125,37 @@ export function readTls(configDir: string, name: string): TlsMaterial {
   }
 }
 
-export function removeContext(configDir: string, name: string): void {
-  rmSync(metaFolder(configDir, name), { recursive: true, force: true })
-  rmSync(tlsFolder(configDir, name), { recursive: true, force: true })
+const currentContextPath = (configDir: string): string => join(configDir, 'essaim-context')
+
+/** Returns '' if none was chosen. An unreadable file throws, because Docker's context may be another cluster. */
+function readCurrentContext(configDir: string): string {
+  try {
+    return readFileSync(currentContextPath(configDir), 'utf8').trim()
+  } catch (error) {
+    if (!existsSync(currentContextPath(configDir))) return ''
+    throw error
+  }
 }
 
-/** Changes config.json. Keeps all fields that this client does not know. */
-export function changeConfig(configDir: string, change: (config: Record<string, unknown>) => void): void {
-  const config: Record<string, unknown> = { ...readConfigFile(configDir) }
-  change(config)
-  writeConfigFile(configDir, config)
+/** Makes it the current context of `essaim`. That of `docker` stays. */
+export function useContext(configDir: string, name: string): void {
+  const file = currentContextPath(configDir)
+  mkdirSync(configDir, { recursive: true, mode: 0o700 })
+  writeFileSync(`${file}.new`, `${name}\n`, { flush: true })
+  renameSync(`${file}.new`, file)
+}
+
+/** Tells the user which client `useContext` has redirected, in whole lines. */
+export const describeUse = (name: string): string =>
+  `essaim now uses this context. docker does not: run "docker --context ${name} COMMAND" to reach the cluster with it.\n`
+
+/** Removes a context. A client whose current context it was has none afterwards. */
+export function removeContext(configDir: string, name: string): void {
+  const { currentContext, ...otherFields } = readConfigFile(configDir)
+  if (currentContext === name) writeConfigFile(configDir, otherFields)
+  if (readCurrentContext(configDir) === name) rmSync(currentContextPath(configDir))
+  rmSync(metaFolder(configDir, name), { recursive: true, force: true })
+  rmSync(tlsFolder(configDir, name), { recursive: true, force: true })
 }
 
 export interface ContextChoice {
@@ -141,12 +165,12 @@ export interface ContextChoice {
 
 /**
  * Returns the name of the context that commands use. The order of precedence is `-H`, `--context`, DOCKER_HOST,
- * DOCKER_CONTEXT, and the current context. `-H` and DOCKER_HOST select the default context. As in Docker, an empty name
- * or variable counts as not set.
+ * DOCKER_CONTEXT, our current context, and Docker's. `-H` and DOCKER_HOST select the default context. As in Docker, an
+ * empty name or variable counts as not set.
  */
 export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: ContextChoice): string {
   if (wanted.host !== undefined) return DEFAULT_CONTEXT
   if (wanted.name) return wanted.name
   if (env['DOCKER_HOST']) return DEFAULT_CONTEXT
-  return env['DOCKER_CONTEXT'] || readConfigFile(configDir).currentContext || DEFAULT_CONTEXT
+  return env['DOCKER_CONTEXT'] || readCurrentContext(configDir) || readConfigFile(configDir).currentContext || DEFAULT_CONTEXT
 }

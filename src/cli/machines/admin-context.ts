@@ -6,7 +6,7 @@ import { alreadyExists, messageOf } from '../../shared/base/errors.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { createKeyPair } from '../context/login.ts'
-import { changeConfig, checkContextName, hasContext, readContext, writeContext } from '../context/store.ts'
+import { describeUse, useContext, checkContextName, hasContext, readContext, writeContext } from '../context/store.ts'
 import { parseHost } from '../endpoint.ts'
 import type { SshMachine } from './ssh.ts'
 
@@ -46,14 +46,14 @@ export async function createContext(cli: Cli, machine: SshMachine, host: string,
   if (failure !== undefined && machine.facts.root !== 'yes')
     await machine.run('usermod --append --groups essaim "$1"', machine.facts.user)
   writeContext(cli.configDir, { Name, Metadata: { Description: describe(host) }, Endpoints: { docker } }, files)
-  changeConfig(cli.configDir, (config) => (config['currentContext'] = Name))
+  useContext(cli.configDir, Name)
   cli.stdout.write(
     failure === undefined
       ? `The context "${Name}" reaches the cluster at ${Host}, as its admin ${user}.\n`
       : `This computer does not reach ${Host}, so the context "${Name}" uses SSH${machine.facts.root === 'yes' ? '' : `, and ${machine.facts.user} has joined the group essaim`}.\n` +
           `That is slower, and docker cannot use it. To change this, open ${Port}/tcp and run the command again.\n`,
   )
-  cli.stdout.write('It is now the current context, also for docker. "essaim context use default" switches back.\n')
+  cli.stdout.write(failure === undefined ? describeUse(Name) : 'essaim now uses this context.\n')
   for (const variable of ['DOCKER_HOST', 'DOCKER_CONTEXT'])
     if (cli.env[variable]) cli.stderr.write(`WARNING: ${variable} is set, and overrides the current context.\n`)
 }

@@ -1,5 +1,6 @@
 /** docker and essaim choose the same context, and connect to the engine of that context. */
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { DOCKER, dockerIsMissing, makeClients, Recorder, run, type Clients } from './command-line.ts'
@@ -14,7 +15,7 @@ before(async () => {
   for (const [name, engine] of Object.entries(engines)) await engine.listen(socketOf(name))
   for (const name of ['current', 'other'])
     await clients.essaim(['context', 'create', name, '--docker', `host=unix://${socketOf(name)}`])
-  await clients.essaim(['context', 'use', 'current'])
+  writeFileSync(join(clients.folder, 'config/config.json'), '{"currentContext":"current"}')
 })
 
 after(async () => {
@@ -55,4 +56,22 @@ for (const [title, { flags = [], hasDockerHost = false, ...variables }, expected
 test('the import of a missing file names only that file', { skip: dockerIsMissing }, async () => {
   const args = ['context', 'import', 'new', join(clients.folder, 'nosuch')]
   assert.deepEqual(await clients.essaim(args), await clients.docker(args))
+})
+
+test('the context that essaim chooses is its own, until that context is removed', { skip: dockerIsMissing }, async () => {
+  const env = { DOCKER_CONFIG: join(clients.folder, 'config') }
+  const docker = async (line: string) => (await run(DOCKER, line.split(' '), env)).stdout.trim()
+  const essaim = async (line: string, variables = {}) => {
+    const args = ['--', join(clients.folder, 'essaim.cjs'), ...line.split(' ')]
+    return (await run(process.execPath, args, { ...env, ...variables })).stdout.trim()
+  }
+  await essaim('context use other')
+  assert.equal(await docker('context show'), 'current')
+  await docker('context use default')
+  assert.equal(await essaim('context show'), 'other')
+  assert.equal(await essaim('context show', { DOCKER_CONTEXT: 'current' }), 'current')
+  assert.equal(await essaim('context show', { DOCKER_HOST: 'unix:///elsewhere' }), 'default')
+  await docker('context use current')
+  await essaim('context rm --force other')
+  assert.equal(await essaim('context show'), 'current')
 })
