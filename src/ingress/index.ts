@@ -22,7 +22,6 @@ import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
-import { isOfEarlierVersion } from './haproxy/launcher.ts'
 import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
@@ -53,9 +52,6 @@ export interface HttpProxyComponents {
 }
 
 const folderOf = (execRoot: string): string => join(execRoot, 'http')
-
-/** Returns true until a process of this version has replaced an HAProxy that an earlier version has started. */
-export const hasEarlierProxy = (execRoot: string): boolean => isOfEarlierVersion(folderOf(execRoot))
 
 /** Pause between checks of HAProxy and the containers when no change is reported. */
 const CHECK_PERIOD_MS = 3_000

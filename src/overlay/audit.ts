@@ -4,7 +4,6 @@ import type { Logger } from '../shared/base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { ConnectionWatch } from './connection-watch.ts'
 import type { Kernel } from './linux/kernel.ts'
-import { releaseOldBridges } from './old-routes.ts'
 import { hasLimitedPorts } from './plan/rules-input.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'
@@ -23,8 +22,6 @@ export interface AuditOptions {
   readonly cluster: ClusterProgrammer
   readonly repair: SandboxRepair
   readonly connections: ConnectionWatch
-  /** See `NetworkPlaneOptions`. */
-  readonly needsOldRoutes: (() => boolean) | undefined
   readonly clock: Clock
   readonly logger: Logger
   /** Runs a task in the plane's queue, without other tasks at the same time. Throws when the plane has stopped. */
@@ -65,20 +62,10 @@ export class Audit {
       await this.#o.inQueue(async () => {
         await this.#hostRules()
         await this.#o.connections.check()
-        await this.maybeRemoveOldRoutes()
       })
     } finally {
       this.#watching = false
     }
-  }
-
-  /** See old-routes.ts. Must run in the plane's queue. */
-  async maybeRemoveOldRoutes(): Promise<void> {
-    const { state, kernel, cluster, needsOldRoutes, logger } = this.#o
-    if (state.oldBridges.length === 0 || needsOldRoutes?.() === true) return
-    await releaseOldBridges(kernel, state)
-    await cluster.programNow()
-    logger.info({}, "the overlays have left the host's main routing table")
   }
 
   async #hostRules(): Promise<void> {

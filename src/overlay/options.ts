@@ -34,8 +34,6 @@ export interface NetworkPlaneOptions {
   readonly neighbourTableSize?: number
   /** Entries of the host's connection table that containers share; `nf_conntrack_max` by default. */
   readonly connectionTableSize?: number
-  /** Returns true while a program of an earlier version calls containers by the host's main routing table. */
-  readonly needsOldRoutes?: (() => boolean) | undefined
   /** `--ip`: host address for published ports that specify none. */
   readonly defaultHostAddress?: string
 }

@@ -107,7 +107,6 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
   const audit = new Audit({
     state,
     kernel,
-    needsOldRoutes: options.needsOldRoutes,
     programmer,
     cluster,
     repair,

@@ -43,7 +43,6 @@ export class PlaneState {
   /** Containers that have filled the connection table, with the time when they last did, on the monotonic clock. */
   readonly throttled = new Map<string, number>()
   unrouted: UnroutedLinks = { ip: [], ip6: [] }
-  oldBridges: readonly string[] = []
   #cluster: ClusterNetworkState | undefined
   #names: NameTable | undefined
   #newVips = new Set<string>()
@@ -107,7 +106,6 @@ export class PlaneState {
       dead,
       throttled: [...this.throttled.keys()].flatMap((id) => this.sandbox(id)?.endpoints ?? []),
       unrouted: this.unrouted,
-      oldBridges: this.oldBridges,
     }
   }
 

@@ -23,7 +23,6 @@ import { Kernel } from './linux/kernel.ts'
 import { subnetsOutsideOverlays } from './local-networks.ts'
 import { largestEcho, reportPathMtu } from './linux/icmp.ts'
 import { answersOnDataPath } from './node-probe.ts'
-import { findOldBridges } from './old-routes.ts'
 import { PathMtus, pathTo } from './path-mtu.ts'
 import type { NetworkPlaneOptions } from './options.ts'
 import { overlaysInUse } from './plan/desired.ts'
@@ -124,9 +123,7 @@ export class Plane implements NetworkPlane {
     parts.networks.dropUnusedInstances()
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
-    this.#state.oldBridges = await findOldBridges(parts.kernel)
     await parts.cluster.programNow(() => parts.repair.restoreAll())
-    await parts.audit.maybeRemoveOldRoutes()
     await parts.audit.watchFirewall()
   }
 

@@ -1,6 +1,6 @@
 /**
  * A cluster in a cloud's network, 10.0.0.0/16, with more machines behind the default route. It begins with the previous
- * build, whose overlays take their addresses from the nodes. test/integration/overlay/cloud.test.ts has the details.
+ * build, and its overlays have the addresses of machines. test/integration/overlay/cloud.test.ts has the details.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -46,9 +46,9 @@ before(async () => {
   for (const address of [...MACHINES, ELSEWHERE])
     await cluster.network.runOutside(['ip', 'address', 'add', address, 'dev', 'lo'])
   companion(outside('socat', 'TCP4-LISTEN:7,fork', 'SYSTEM:echo machine'))
-  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
+  await Promise.all([cluster.formSwarm(['m1'], ['--default-addr-pool', '10.1.0.0/16']), cluster.importDemoImage(IMAGE)])
   await essaim(m1, 'http', 'enable')
-  await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'back')
+  await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', '--subnet', '10.0.1.0/24', 'back')
   const web = '--name web --network back --publish 8080:80 --publish 8081:81 --constraint node.role==worker'
   await m1.docker(
     'service',
@@ -121,70 +121,66 @@ async function connect(
   return { client, server }
 }
 
-test(
-  'the upgrade gives the nodes their network back, and loses no request and no idle connection',
-  { timeout: 300_000 },
-  async () => {
-    for (const address of MACHINES) assert.equal(await callMachine(w1, address), 'unreachable', address)
-    const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await webTask())
-    const inTask = (...command: string[]) => w1.host.enter(['nsenter', `--net=/proc/${pid}/ns/net`, ...command])
-    const onNode = (...command: string[]) => w1.host.enter(command)
-    const towardsTask = [
-      await connect(outside, `${m1.address}:8081`, inTask, 81),
-      await connect(onNode, '127.0.0.1:8081', inTask, 81),
-    ]
-    const fromTask = [
-      await connect(inTask, `${ELSEWHERE}:82`, outside, 82),
-      await connect(inTask, `${w1.address}:83`, onNode, 83),
-      await connect(inTask, '10.0.1.1:84', onNode, 84),
-    ]
-    // A request through the proxy that is still open when the proxy is replaced.
-    const slow = companion(outside('socat', '-', `TCP4:${m1.address}:80`))
-    await w1.docker(
-      'exec',
-      await webTask(),
-      'sh',
-      '-c',
-      `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`,
-    )
-    slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
-    const untilLine = async (wanted: string): Promise<void> => {
-      for (let line = ''; line !== wanted; line = await slow.line()) assert.notEqual(line, '(ended)')
-    }
-    await untilLine('first')
+test('the upgrade loses no request and no idle connection', { timeout: 300_000 }, async () => {
+  for (const address of MACHINES) assert.equal(await callMachine(w1, address), 'machine', address)
+  const pid = await w1.docker('inspect', '--format', '{{.State.Pid}}', await webTask())
+  const inTask = (...command: string[]) => w1.host.enter(['nsenter', `--net=/proc/${pid}/ns/net`, ...command])
+  const onNode = (...command: string[]) => w1.host.enter(command)
+  const towardsTask = [
+    await connect(outside, `${m1.address}:8081`, inTask, 81),
+    await connect(onNode, '127.0.0.1:8081', inTask, 81),
+  ]
+  const fromTask = [
+    await connect(inTask, `${ELSEWHERE}:82`, outside, 82),
+    await connect(inTask, `${w1.address}:83`, onNode, 83),
+    await connect(inTask, '10.0.1.1:84', onNode, 84),
+  ]
+  // A request through the proxy that is still open when the proxy is replaced.
+  const slow = companion(outside('socat', '-', `TCP4:${m1.address}:80`))
+  await w1.docker(
+    'exec',
+    await webTask(),
+    'sh',
+    '-c',
+    `printf '#!/bin/sh\\necho; echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last' >/www/cgi-bin/slow; busybox chmod +x /www/cgi-bin/slow`,
+  )
+  slow.say('GET /cgi-bin/slow HTTP/1.0\r\nHost: web.test\r\n\r\n')
+  const untilLine = async (wanted: string): Promise<void> => {
+    for (let line = ''; line !== wanted; line = await slow.line()) assert.notEqual(line, '(ended)')
+  }
+  await untilLine('first')
 
-    using load = startLoad(cluster, busyPages(), 100)
-    // The worker starts without its manager, so its proxy of the previous build must go on.
-    await Promise.all([m1.killDaemon('SIGTERM'), w1.killDaemon('SIGTERM')])
-    for (const host of [w1, m1]) {
-      host.product = PRODUCT
-      await host.startDaemon()
-    }
-    for (const host of cluster.hosts)
-      await eventually(
-        `${host.name} to have only its own routes`,
-        async () => !(await host.host.run(['ip', 'route'])).includes(' ov'),
-      )
-    // In each connection, the end outside the overlay speaks first.
-    for (const [speaker, listener] of [
-      ...towardsTask.map(({ client, server }) => [client, server] as const),
-      ...fromTask.map(({ client, server }) => [server, client] as const),
-    ]) {
-      speaker.say('still there?\n')
-      assert.equal(await listener.line(), 'still there?')
-      listener.say('yes\n')
-      assert.equal(await speaker.line(), 'yes')
-    }
-    await w1.docker('exec', await webTask(), 'sh', '-c', 'echo >/tmp/go')
-    await untilLine('last')
-    for (const host of cluster.hosts)
-      for (const address of MACHINES)
-        assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
-    const { answered, failures, losses } = await load.stop()
-    assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
-    assert.ok(answered > 100, `only ${answered} requests were answered`)
-  },
-)
+  using load = startLoad(cluster, busyPages(), 100)
+  // The worker starts without its manager, so its proxy of the previous build must go on.
+  await Promise.all([m1.killDaemon('SIGTERM'), w1.killDaemon('SIGTERM')])
+  for (const host of [w1, m1]) {
+    host.product = PRODUCT
+    await host.startDaemon()
+  }
+  for (const host of cluster.hosts)
+    await eventually(
+      `${host.name} to have only its own routes`,
+      async () => !(await host.host.run(['ip', 'route'])).includes(' ov'),
+    )
+  // In each connection, the end outside the overlay speaks first.
+  for (const [speaker, listener] of [
+    ...towardsTask.map(({ client, server }) => [client, server] as const),
+    ...fromTask.map(({ client, server }) => [server, client] as const),
+  ]) {
+    speaker.say('still there?\n')
+    assert.equal(await listener.line(), 'still there?')
+    listener.say('yes\n')
+    assert.equal(await speaker.line(), 'yes')
+  }
+  await w1.docker('exec', await webTask(), 'sh', '-c', 'echo >/tmp/go')
+  await untilLine('last')
+  for (const host of cluster.hosts)
+    for (const address of MACHINES)
+      assert.equal(await callMachine(host, address), 'machine', `${host.name} to ${address}`)
+  const { answered, failures, losses } = await load.stop()
+  assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)
+  assert.ok(answered > 100, `only ${answered} requests were answered`)
+})
 
 test('routes and published ports answer visitors who have addresses of the overlays', async () => {
   for (const visitor of MACHINES) {

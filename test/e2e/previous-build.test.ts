@@ -126,8 +126,6 @@ before(async () => {
   m1 = cluster.host('m1')
   users = new TestUsers(cluster, m1)
   await cluster.formSwarm(MANAGERS)
-  // As the guide advises: the previous build gives a node only 3 s to find another manager.
-  await m1.docker('swarm', 'update', '--dispatcher-heartbeat', '5s')
   await createServices()
   await addDeployer()
   for (const name of ['db', 'files']) await untilLog(name, 'started')

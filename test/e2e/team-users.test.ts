@@ -84,7 +84,10 @@ test('a link makes a key once, on the machine that runs it, and only for the clu
   const code = /\/([\w-]+)\.[\w-]+$/.exec(login)?.[1] ?? ''
   const stranger = users.client({ ca: users.tls('ci').ca })
   assert.equal((await stranger.call('GET /whoami', undefined, { Authorization: `Bearer ${code}` })).status, 401)
-  const output = await users.run('local', on('laptop', `${login} --name laptop; docker --context essaim service ls; essaim key ls`))
+  const output = await users.run(
+    'local',
+    on('laptop', `${login} --name laptop; docker --context essaim service ls; essaim key ls`),
+  )
   assert.match(output, /^You are ana[^]*shop_web[^]*ana +key +laptop \*/)
   assert.doesNotMatch(output, / ci /)
   assert.equal(await users.run('local', on('laptop', 'docker context show; essaim context show')), 'default\nessaim')

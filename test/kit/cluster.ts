@@ -265,9 +265,9 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /** Forms a swarm. The first of `managers` initialises it. Hosts that are not in `managers` join as workers. */
-  async formSwarm(managers: readonly string[]): Promise<void> {
+  async formSwarm(managers: readonly string[], initFlags: readonly string[] = []): Promise<void> {
     const first = this.host(managers[0] ?? '')
-    await first.docker('swarm', 'init', '--advertise-addr', first.address)
+    await first.docker('swarm', 'init', '--advertise-addr', first.address, ...initFlags)
     const token = await first.docker('swarm', 'join-token', '-q', 'manager')
     for (const name of managers.slice(1)) await this.join(this.host(name), first, token)
     const workerToken = await first.docker('swarm', 'join-token', '-q', 'worker')

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './cluster.ts'
 
-export const PREVIOUS_COMMIT = '2a1738ca'
+export const PREVIOUS_COMMIT = 'dad350c8'
 
 /** Returns the folder with its bin/ and dist/. */
 export function buildPrevious(): string {

@@ -1,6 +1,6 @@
 /**
  * Reads and writes Docker's contexts in the client's folder: `contexts/meta/<id>/meta.json` and
- * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name. 
+ * `contexts/tls/<id>/docker/*.pem`. The id is the SHA-256 of the name.
  *
  * Each client has a current context of its own, so that a login never sends `docker compose up` to production. Docker's
  * is in `config.json`. Ours is in a file beside it, because `docker` drops the fields that it does not know.
@@ -172,5 +172,10 @@ export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: 
   if (wanted.host !== undefined) return DEFAULT_CONTEXT
   if (wanted.name) return wanted.name
   if (env['DOCKER_HOST']) return DEFAULT_CONTEXT
-  return env['DOCKER_CONTEXT'] || readCurrentContext(configDir) || readConfigFile(configDir).currentContext || DEFAULT_CONTEXT
+  return (
+    env['DOCKER_CONTEXT'] ||
+    readCurrentContext(configDir) ||
+    readConfigFile(configDir).currentContext ||
+    DEFAULT_CONTEXT
+  )
 }

@@ -4,7 +4,6 @@ import { pathToFileURL } from 'node:url'
 import { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/index.ts'
 import { createContainerEngine, type ContainerEngine, type EngineOptions } from '../../engine/index.ts'
-import { hasEarlierProxy } from '../../ingress/index.ts'
 import { createNetworkPlane, type NetworkPlane } from '../../overlay/index.ts'
 import { volumePlugins, withNetworkPlugins } from '../../engine/plugins/index.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
@@ -64,7 +63,6 @@ export function createPlane({ configuration, clock, logger }: Basics, needs: { p
     clock,
     logger: logger.child({ part: 'network' }),
     threadUrl: pathToFileURL(programFile('overlay-thread.js', '../overlay/thread.ts')),
-    needsOldRoutes: () => hasEarlierProxy(execRoot),
     ...networkSettings(configuration),
   })
   return withNetworkPlugins(

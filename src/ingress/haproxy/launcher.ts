@@ -48,12 +48,6 @@ const END_POLL_MS = 5
 /** Only the start of HAProxy's error output is kept. */
 const ERROR_LIMIT = 16_384
 
-/** Exists once a process has started that calls tasks from `OVERLAY_SOURCE`. Builds before feature level 7 did not. */
-const STARTED_FILE = 'started'
-
-export const isOfEarlierVersion = (folder: string): boolean =>
-  existsSync(folder) && !existsSync(join(folder, STARTED_FILE))
-
 export class Launcher {
   readonly #folder: string
   readonly #memory: MemoryFolders
@@ -88,7 +82,6 @@ export class Launcher {
       return { error }
     }
     this.#replace(earlier)
-    writeFileSync(join(this.#folder, STARTED_FILE), '')
     return { adminSocket: this.path(`${name}.sock`) }
   }
 

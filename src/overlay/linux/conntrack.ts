@@ -22,7 +22,6 @@ const CTA_TUPLE_REPLY = 2
 const CTA_STATUS = 3
 const CTA_TIMEOUT = 7
 const CTA_MARK = 8
-const CTA_MARK_MASK = 21
 const CTA_TUPLE_IP = 1
 const CTA_TUPLE_PROTO = 2
 const CTA_IP_V4_SRC = 1
@@ -128,17 +127,6 @@ export function deleteFlow(socket: NetlinkSocket, flow: Flow): void {
   message.attr(CTA_ID, id)
   if (flow.zone !== 0) message.attrU16BE(CTA_ZONE, flow.zone)
   ignoringAbsence(() => socket.change(message, 'delete a connection'))
-}
-
-/** Sets bits in a flow's mark. Does nothing when the flow has ended. */
-export function markFlow(socket: NetlinkSocket, flow: Flow, bits: number): void {
-  const message = header(IPCTNL_MSG_CT_NEW, NLM_F_ACK, familyOf(flow.original.source))
-  message
-    .attr(CTA_TUPLE_ORIG | 0x8000, flow.rawOriginal)
-    .attrU32BE(CTA_MARK, bits)
-    .attrU32BE(CTA_MARK_MASK, bits)
-  if (flow.zone !== 0) message.attrU16BE(CTA_ZONE, flow.zone)
-  ignoringAbsence(() => socket.change(message, 'mark a connection'))
 }
 
 /** Returns an address padded to 16 bytes, as the kernel expects it for both families. */

@@ -6,16 +6,7 @@ import { ALIAS_PREFIX } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import {
-  deleteFlow,
-  destroyTcpSocket,
-  flowsTo,
-  IPPROTO_TCP,
-  IPPROTO_UDP,
-  markFlow,
-  visitFlows,
-  type Flow,
-} from './conntrack.ts'
+import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -99,7 +90,6 @@ const executors: Executors = {
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
-  'flows.mark': (spaces, step) => markFlows(spaces, new Set(step.addresses)),
   'flows.redirect': (spaces, step) => redirectFlows(spaces.netfilter(HOST_NAMESPACE), step.ports),
   'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
   'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
@@ -199,17 +189,6 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   if (mark === undefined) return
   const markOf = (flow: Flow): number => ((flow.mark & CONNECTION.fromOverlay) === 0 ? mark : mark | OVERLAY_MARK)
   for (const [each, flows] of Map.groupBy(remote, markOf)) spaces.within(step.ns, () => probeClients(each, flows))
-}
-
-function markFlows(spaces: Namespaces, addresses: ReadonlySet<string>): void {
-  const netfilter = spaces.netfilter(HOST_NAMESPACE)
-  const found: (readonly [Flow, number])[] = []
-  visitFlows(netfilter, (flow) => {
-    const from = addresses.has(flow.original.source) ? CONNECTION.fromOverlay : 0
-    const to = addresses.has(flow.reply.source) ? CONNECTION.toOverlay : 0
-    if (from + to !== 0) found.push([flow, from + to])
-  })
-  for (const [flow, bits] of found) markFlow(netfilter, flow, bits)
 }
 
 function probeClients(mark: number, flows: readonly Flow[]): void {

@@ -109,6 +109,4 @@ export interface RoutedBridge {
   readonly name: string
   /** The gateway's address in each family, in CIDR notation. */
   readonly gateways: readonly string[]
-  /** Set while the routes of an earlier version must stay in the host's tables. */
-  readonly isOld: boolean
 }

@@ -32,7 +32,7 @@ export const CONNECTION = {
 export const toAddressKey = (address: string, isInOverlay: boolean): string =>
   isInOverlay ? `${address}%overlay` : address
 
-/** Tells the plane's own routes in the main table from those that the kernel has made for an earlier version. */
+/** Tells the plane's own routes in the main table from those that the kernel makes for an address. */
 const MAIN_METRIC = OVERLAY_TABLE
 
 /** Returns the steps that give the host these bridges' routes and the rules. Returns none if it has them. */
@@ -48,14 +48,8 @@ export function planRouting(bridges: readonly RoutedBridge[], host: Observation)
   ]
 }
 
-/** Returns the links whose IPv4 subnet is in the main table, as earlier versions have left it. */
-export function linksInMainTable({ links, routes }: Observation): readonly string[] {
-  const found = routes.filter(({ table, metric, gateway }) => table === MAIN_TABLE && metric === 0 && gateway === '')
-  return links.filter((link) => found.some(({ index }) => index === link.index)).map(({ name }) => name)
-}
-
 function routeChanges(
-  { name: link, gateways, isOld }: RoutedBridge,
+  { name: link, gateways }: RoutedBridge,
   host: Observation,
 ): { readonly missing: readonly RouteOptions[]; readonly stray: readonly RouteOptions[] } {
   const index = host.links.find(({ name }) => name === link)?.index
@@ -72,8 +66,8 @@ function routeChanges(
   // The kernel adds local and broadcast routes for the bridge's address, again whenever the link comes up.
   const isOfPlane = ({ table, destination, type }: ObservedRoute): boolean =>
     table === OVERLAY_TABLE ||
-    (!isOld && table === MAIN_TABLE && subnets.some(({ text }) => text === destination)) ||
-    (!isOld && table === LOCAL_TABLE && type !== undefined && subnets.some((subnet) => subnet.member(destination)))
+    (table === MAIN_TABLE && subnets.some(({ text }) => text === destination)) ||
+    (table === LOCAL_TABLE && type !== undefined && subnets.some((subnet) => subnet.member(destination)))
   return {
     missing: wanted.filter((each) => !found.some((other) => isSame(each, other))),
     stray: found

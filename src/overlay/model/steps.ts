@@ -218,8 +218,6 @@ export type KernelStep = Tolerant &
          */
         readonly probeMark?: number
       }
-    /** Records in the marks of the host's flows that these addresses are in overlays. */
-    | { readonly do: 'flows.mark'; readonly addresses: readonly string[] }
     /** Deletes the host's UDP flows to these ports that do not lead to their targets. */
     | { readonly do: 'flows.redirect'; readonly ports: readonly UdpPort[] }
     /** Makes room in the host's connection table. Returns the id of the container whose flows were deleted, if any. */

@@ -88,8 +88,7 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
   const gateway6 = bridgeAddress6(network)
   const name = bridgeNameOf(model, network)
   const gateways = network.driver === 'overlay' ? [address, gateway6 ?? ''].filter((each) => each !== '') : []
-  const isOld = model.oldBridges?.includes(name) === true
-  const address6 = gateways.some(isIpv6Text) && !isOld ? `${ROUTER_ADDRESS}/64` : gateway6
+  const address6 = gateways.some(isIpv6Text) ? `${ROUTER_ADDRESS}/64` : gateway6
   return {
     macAddress: bridgeMac(network, address),
     mtu: mtuOf(model, network),
@@ -98,7 +97,7 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
     multicastSnooping: network.driver !== 'overlay',
     alias: aliasOf(model.owner, network.id),
     loopback: published || network.ingress || gateways.length > 0,
-    ...(gateways.length > 0 && { routing: { name, gateways, isOld } }),
+    ...(gateways.length > 0 && { routing: { name, gateways } }),
     ...(network.externalBridge && { external: true }),
   }
 }

@@ -106,8 +106,6 @@ export interface Model {
   /** Endpoints of containers that have filled the connection table. */
   readonly throttled: readonly EndpointRecord[]
   readonly unrouted: UnroutedLinks
-  /** Bridges of overlays that still have the routes of an earlier version. See old-routes.ts. */
-  readonly oldBridges?: readonly string[]
 }
 
 /**

@@ -4,7 +4,6 @@
  * Only objects of the plane are checked. A container that can change its network keeps the links, routes and rules that
  * it has added. A default route through its own link, such as a VPN, also stays.
  */
-import { Prefix } from '../../shared/ipam/prefix.ts'
 import type { ObservedLink, ObservedRoute } from '../model/links.ts'
 import { MAIN_TABLE } from '../model/routing.ts'
 import type { Observation, KernelStep } from '../model/steps.ts'
@@ -130,11 +129,6 @@ function routeRepair(
     const route = { link, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC, onLink: true }
     steps.push({ do: 'route.add', ns: record.netnsPath, route })
   }
-  // Earlier versions have given tasks a route to the ingress network.
-  const destination = Prefix.parse(`${ingress.address}/${ingress.prefixLength}`)?.text ?? ''
-  const index = links.get(link)?.index
-  if (routes.some((route) => route.index === index && route.table === MAIN_TABLE && route.destination === destination))
-    steps.push({ do: 'route.delete', ns: record.netnsPath, route: { link, destination, gateway: '' } })
   return steps
 }
 

@@ -35,8 +35,6 @@ export interface SteeringInput {
   readonly bridges: readonly GuardedBridge[]
   /** UDP port of VXLAN; undefined outside a cluster. */
   readonly vxlanPort: number | undefined
-  /** Set while connections of an earlier version may lack their marks. */
-  readonly hasOldBridges?: boolean
 }
 
 export const hasOverlays = ({ bridges }: SteeringInput): boolean => bridges.some(({ kind }) => kind !== 'local')
@@ -91,10 +89,10 @@ export function addSteering(builder: RulesetBuilder, input: SteeringInput, words
  */
 function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWords): void {
   const { toOverlay, fromOverlay } = CONNECTION
-  const guards = (test: typeof has): readonly string[] =>
-    input.hasOldBridges === true
-      ? []
-      : [`ct direction original ${test(fromOverlay)} drop`, `ct direction reply ${test(toOverlay)} drop`]
+  const guards = (test: typeof has): readonly string[] => [
+    `ct direction original ${test(fromOverlay)} drop`,
+    `ct direction reply ${test(toOverlay)} drop`,
+  ]
   builder.chain('e_inside', [
     `${IS_FIRST} ${record(fromOverlay)}`,
     ...guards(lacks),

@@ -58,20 +58,24 @@ test('the import of a missing file names only that file', { skip: dockerIsMissin
   assert.deepEqual(await clients.essaim(args), await clients.docker(args))
 })
 
-test('the context that essaim chooses is its own, until that context is removed', { skip: dockerIsMissing }, async () => {
-  const env = { DOCKER_CONFIG: join(clients.folder, 'config') }
-  const docker = async (line: string) => (await run(DOCKER, line.split(' '), env)).stdout.trim()
-  const essaim = async (line: string, variables = {}) => {
-    const args = ['--', join(clients.folder, 'essaim.cjs'), ...line.split(' ')]
-    return (await run(process.execPath, args, { ...env, ...variables })).stdout.trim()
-  }
-  await essaim('context use other')
-  assert.equal(await docker('context show'), 'current')
-  await docker('context use default')
-  assert.equal(await essaim('context show'), 'other')
-  assert.equal(await essaim('context show', { DOCKER_CONTEXT: 'current' }), 'current')
-  assert.equal(await essaim('context show', { DOCKER_HOST: 'unix:///elsewhere' }), 'default')
-  await docker('context use current')
-  await essaim('context rm --force other')
-  assert.equal(await essaim('context show'), 'current')
-})
+test(
+  'the context that essaim chooses is its own, until that context is removed',
+  { skip: dockerIsMissing },
+  async () => {
+    const env = { DOCKER_CONFIG: join(clients.folder, 'config') }
+    const docker = async (line: string) => (await run(DOCKER, line.split(' '), env)).stdout.trim()
+    const essaim = async (line: string, variables = {}) => {
+      const args = ['--', join(clients.folder, 'essaim.cjs'), ...line.split(' ')]
+      return (await run(process.execPath, args, { ...env, ...variables })).stdout.trim()
+    }
+    await essaim('context use other')
+    assert.equal(await docker('context show'), 'current')
+    await docker('context use default')
+    assert.equal(await essaim('context show'), 'other')
+    assert.equal(await essaim('context show', { DOCKER_CONTEXT: 'current' }), 'current')
+    assert.equal(await essaim('context show', { DOCKER_HOST: 'unix:///elsewhere' }), 'default')
+    await docker('context use current')
+    await essaim('context rm --force other')
+    assert.equal(await essaim('context show'), 'current')
+  },
+)

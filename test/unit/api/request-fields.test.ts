@@ -122,16 +122,16 @@ before(async () => {
       join: async (request) => {
         await keep('join')(request)
       },
-leave: async () => undefined,
-restore: keep('restore'),
-manager: {
-unlock: async (key) => {
-await keep('unlock')(key)
-},
-unlockKey: async () => '',
-snapshot: async function* () {
-        yield { data: Buffer.from('sealed') }
-},
+      leave: async () => undefined,
+      restore: keep('restore'),
+      manager: {
+        unlock: async (key) => {
+          await keep('unlock')(key)
+        },
+        unlockKey: async () => '',
+        snapshot: async function* () {
+          yield { data: Buffer.from('sealed') }
+        },
       },
     },
     control: {
