@@ -2,7 +2,7 @@
 import { sleep } from '../../shared/base/clock.ts'
 import { conflict, EssaimError, hasClass, messageOf } from '../../shared/base/errors.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
-import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
+import { isAlive, isBusy, signalNumber } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 import { statusOf } from '../queries/inspect.ts'
@@ -17,11 +17,9 @@ const KILL_TIMEOUT_MS = 10_000
  * the next boot, and its restart policy still applies.
  */
 const SHUTDOWN_KILL_TIMEOUT_MS = 3_000
-/** Longest time to wait until a program handles a signal. `stop` waits for its grace period instead. */
-const HANDLER_TIMEOUT_MS = 10_000
-/** Back-off between checks whether a program handles a signal. */
-const FIRST_HANDLER_POLL_MS = 5
-const LAST_HANDLER_POLL_MS = 200
+/** A run that is older than this no longer counts as loading, however busy its program is. */
+const LOADING_LIMIT_MS = 1_000
+const LOADING_POLL_MS = 5
 
 export interface StopOptions {
   readonly signal?: string
@@ -83,7 +81,8 @@ export class Ending {
     const seconds = options.timeoutSeconds ?? container.facts.config.StopTimeout ?? DEFAULT_STOP_SECONDS
     container.progress.stoppedByUser = true
     const graceMs = seconds < 0 ? undefined : seconds * 1000
-    void this.#sendWhenHandled(container, signal, graceMs)
+    if (graceMs !== 0 && signal !== signalNumber('SIGKILL')) await this.#finishLoading(container)
+    this.#send(container, signal)
     this.#context.events.container(container, 'kill', { signal: String(signal) })
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
@@ -113,7 +112,8 @@ export class Ending {
     // A job that exits with 0 on its stop signal has not completed.
     if (container.facts.task !== undefined) container.progress.error = NODE_WENT_DOWN
     const graceMs = seconds < 0 ? longestMs : Math.min(seconds * 1000, longestMs)
-    void this.#sendWhenHandled(container, signalNumber(signal), graceMs)
+    await this.#finishLoading(container)
+    this.#send(container, signalNumber(signal))
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
     if (!(await this.#endsWithin(container, SHUTDOWN_KILL_TIMEOUT_MS)))
@@ -134,22 +134,16 @@ export class Ending {
   }
 
   /**
-   * Sends a signal as soon as the program handles it. Before that, the kernel discards signals to the container's first
-   * process, so a program that has just started would miss its stop signal.
+   * Lets a program that has just started come to its first wait. A stop that has waited for the start would otherwise
+   * arrive before the program's first instruction, and the kernel discards a signal that a container's first process does
+   * not handle yet (pid_namespaces(7)). The signal cannot be repeated later, because nothing shows whether it has arrived.
    */
-  async #sendWhenHandled(container: Container, signal: number, timeoutMs = HANDLER_TIMEOUT_MS): Promise<void> {
+  async #finishLoading({ progress }: Container): Promise<void> {
     const { clock } = this.#context.options
-    const { progress } = container
-    const run = progress.process
-    const untilMs = clock.monotonicMs() + timeoutMs
-    let waitMs = FIRST_HANDLER_POLL_MS
-    // Do not wait for a paused program, which cannot install a handler. `#send` unpauses it.
-    while (run && !progress.paused && wouldDropSignal(run.pid, signal) && clock.monotonicMs() < untilMs) {
-      await sleep(clock, waitMs)
-      if (progress.process !== run) return
-      waitMs = Math.min(waitMs * 2, LAST_HANDLER_POLL_MS)
-    }
-    this.#send(container, signal)
+    const ageMs = Math.max(0, clock.wallMs() - Number(progress.startedNs) / 1e6)
+    const untilMs = clock.monotonicMs() + LOADING_LIMIT_MS - ageMs
+    while (clock.monotonicMs() < untilMs && progress.process && !progress.paused && isBusy(progress.process))
+      await sleep(clock, LOADING_POLL_MS)
   }
 
   #send(container: Container, signal: number): void {
@@ -211,7 +205,7 @@ export class Ending {
     const stops =
       number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
     if (stops) container.progress.stoppedByUser = true
-    void this.#sendWhenHandled(container, number)
+    this.#send(container, number)
     this.#context.events.container(container, 'kill', { signal: String(number) })
     if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_TIMEOUT_MS)
   }

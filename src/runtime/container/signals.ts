@@ -1,5 +1,4 @@
-/** Parses the signals of the Engine API, and checks whether a process would receive one. */
-import { readFileSync } from 'node:fs'
+/** Parses the signals of the Engine API. */
 import { constants } from 'node:os'
 import { invalidArgument } from '../../shared/base/errors.ts'
 
@@ -26,27 +25,4 @@ export function signalNumber(text: string): number {
     if (number >= REAL_TIME_MIN && number <= REAL_TIME_MAX) return number
   }
   throw invalidArgument('bad-signal', `invalid signal: ${text}`)
-}
-
-/** The kernel always delivers these. */
-const FORCED: readonly number[] = [constants.signals.SIGKILL, constants.signals.SIGSTOP]
-
-/**
- * Returns true when the kernel would drop the signal. The first process of a PID namespace receives only signals that
- * it handles or blocks (pid_namespaces(7)). Programs install their handlers shortly after their start.
- */
-export function wouldDropSignal(pid: number, signal: number): boolean {
-  if (FORCED.includes(signal)) return false
-  let status: string
-  try {
-    status = readFileSync(`/proc/${pid}/status`, 'utf8')
-  } catch {
-    return false
-  }
-  if (!/^NSpid:.*\t1$/m.test(status)) return false
-  const has = (field: string): boolean => {
-    const mask = BigInt(`0x${new RegExp(`^${field}:\\s*([0-9a-f]+)$`, 'm').exec(status)?.[1] ?? '0'}`)
-    return ((mask >> BigInt(signal - 1)) & 1n) === 1n
-  }
-  return !has('SigCgt') && !has('SigBlk')
 }

@@ -28,6 +28,11 @@ export function isAlive(identity: ProcessIdentity): boolean {
   return now !== undefined && now.startTicks === identity.startTicks && now.bootId === identity.bootId
 }
 
+/** Returns whether the process's first thread computes, or waits for a processor or a disk. */
+export function isBusy({ pid }: ProcessIdentity): boolean {
+  return readStat(pid)?.isBusy === true
+}
+
 /** Sends a signal to the process. Does nothing if the process has ended, even if another process now has its pid. */
 export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals): void {
   if (!isAlive(identity)) return
@@ -39,7 +44,13 @@ export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals)
   }
 }
 
-function readStat(pid: number): { readonly hasEnded: boolean; readonly startTicks: number } | undefined {
+interface ProcessStat {
+  readonly hasEnded: boolean
+  readonly isBusy: boolean
+  readonly startTicks: number
+}
+
+function readStat(pid: number): ProcessStat | undefined {
   let text: string
   try {
     text = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -50,5 +61,5 @@ function readStat(pid: number): { readonly hasEnded: boolean; readonly startTick
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
   // The state is that of the first thread, which may end while others continue.
   const hasEnded = (fields[0] === 'Z' || fields[0] === 'X') && Number(fields[17]) <= 1
-  return { hasEnded, startTicks: Number(fields[19]) }
+  return { hasEnded, isBusy: fields[0] === 'R' || fields[0] === 'D', startTicks: Number(fields[19]) }
 }

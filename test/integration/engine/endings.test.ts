@@ -169,15 +169,25 @@ test('a manual restart does not end a task, and a task that has ended does not s
   assert.equal((await node.call('POST', `/containers/${id}/start`)).status, 409)
 })
 
-test('a stop signal right after the start reaches a program that installs its handler late', async () => {
-  const ends = Array.from({ length: 8 }, async (_, at) => {
+test('a stop right after the start reaches a program that is still loading', async () => {
+  const ends = Array.from({ length: 8 }, async () => {
     const id = await node.create({ Cmd: shell('trap "exit 5" TERM; while :; do sleep 0.05; done') })
     await node.startContainer(id)
-    if (at % 2 === 0) await node.call('POST', `/containers/${id}/stop?t=60`)
-    else await node.call('POST', `/containers/${id}/kill?signal=TERM`)
+    await node.call('POST', `/containers/${id}/stop?t=60`)
     return node.wait(id)
   })
   assert.deepEqual(await Promise.all(ends), new Array(ends.length).fill(5))
+})
+
+test('a program under tini ends by its stop signal', async () => {
+  const id = await node.create({ Cmd: ['sleep', '999'], HostConfig: { Init: true } })
+  await node.startContainer(id)
+  await eventually('the child of tini', async () => {
+    const { body } = await node.call('GET', `/containers/${id}/top`)
+    return body.includes('"sleep 999"')
+  })
+  await node.call('POST', `/containers/${id}/stop?t=60`)
+  assert.equal(await node.wait(id), 143)
 })
 
 test('disconnect with force removes an endpoint whose container no longer exists', async () => {

@@ -8,7 +8,6 @@
  */
 import { chownSync, existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
 import { copyFile, truncate } from 'node:fs/promises'
-import { constants } from 'node:os'
 import { join, relative, resolve } from 'node:path'
 import { sleep, type Clock } from '../../../shared/base/clock.ts'
 import { writeDurablySync } from '../../../shared/base/durable-file.ts'
@@ -16,13 +15,7 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import type { ContainerHost } from '../../contract.ts'
 import { refuseSystemFolder } from '../../create/system-folders.ts'
-import {
-  identify,
-  isAlive,
-  signalProcess,
-  wouldDropSignal,
-  type ProcessIdentity,
-} from '../../../runtime/container/index.ts'
+import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../../runtime/container/index.ts'
 import {
   mount,
   MS_BIND,
@@ -101,7 +94,7 @@ export class PluginProcesses {
   async end(id: string, graceMs = STOP_MS): Promise<void> {
     if (!existsSync(this.#bundle(id))) return
     const process = this.#process(id)
-    if (process && !wouldDropSignal(process.pid, constants.signals.SIGTERM)) {
+    if (process) {
       signalProcess(process, 'SIGTERM')
       await this.#until(() => !isAlive(process), graceMs)
     }
