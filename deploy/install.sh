@@ -66,7 +66,10 @@ fi
 
 step "installing $(basename "$package")"
 apt-get update -qq || true
-DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --reinstall "$(readlink -f "$package")"
+# apt fails with an internal error if it should reinstall a package whose installation has failed.
+again=()
+[ "$(dpkg-query --show --showformat '${db:Status-Status}' essaim 2>/dev/null)" != installed ] || again=(--reinstall)
+DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${again[@]}" "$(readlink -f "$package")"
 
 step 'checking this machine'
 essaim system check || fail 'fix what is marked MISSING above, then run this script again'

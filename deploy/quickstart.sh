@@ -11,7 +11,7 @@ fail() { printf 'quickstart: %s\n' "$*" >&2; exit 1; }
 [ "$(id -u)" = 0 ] || fail 'run this script as root, because it creates namespaces and mounts: sudo deploy/quickstart.sh'
 
 # Maps each command to its Debian package.
-declare -A packages=([crun]=crun [conmon]=conmon [haproxy]=haproxy [restic]=restic [rclone]=rclone [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [tar]=tar [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [xz]=xz-utils [bzip2]=bzip2)
+declare -A packages=([crun]=crun [conmon]=conmon [tini-static]=tini [haproxy]=haproxy [restic]=restic [rclone]=rclone [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [tar]=tar [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [xz]=xz-utils [bzip2]=bzip2)
 install_packages() {
   local missing=()
   for command in "${!packages[@]}"; do

@@ -4,7 +4,7 @@
 set -euo pipefail
 # Maps each command to its package.
 declare -A packages=(
-  [crun]=crun [runc]=runc [conmon]=conmon [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
+  [crun]=crun [runc]=runc [conmon]=conmon [tini-static]=tini [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
   [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [getfattr]=attr [getfacl]=acl [python3]=python3-minimal
   [promtool]=prometheus [restic]=restic [rclone]=rclone
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
@@ -20,7 +20,7 @@ declare -A packages=(
   [qemu-system-x86_64]=qemu-system-x86 [qemu-img]=qemu-utils [debootstrap]=debootstrap [ssh]=openssh-client
 )
 # Additional packages for `npm run test:systems`, `npm run release` and test/long.
-[[ ! ${1:-} =~ ^(systems|long)$ ]] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg)
+[[ ! ${1:-} =~ ^(systems|long)$ ]] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg [dumb-init]=dumb-init [catatonit]=catatonit)
 # Additional packages for `npm run bench`.
 [ "${1:-}" != bench ] || packages+=([wrk]=wrk [iperf3]=iperf3 [etcd]=etcd-server [caddy]=caddy)
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a

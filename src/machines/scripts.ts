@@ -11,7 +11,9 @@ fail() { echo "$*" >&2; exit 1; }
 # Tries the lists that the machine has first. unattended-upgrades may hold apt's lock for minutes.
 with_apt() {
   set -- apt-get --yes -qq --no-remove -o DPkg::Lock::Timeout=600 "$@"
-  "$@" >/dev/null 2>&1 || { apt-get -qq update >/dev/null 2>&1 || true; "$@" >/dev/null; }
+  "$@" --download-only >/dev/null 2>&1 || apt-get -qq update >/dev/null 2>&1 || true
+  # Through a terminal, the errors of the package's scripts would be part of the output.
+  "$@" -o Dpkg::Use-Pty=0 >/dev/null
 }
 `
 
@@ -68,7 +70,10 @@ export const INSTALL_DEPENDENCIES = `${START}${DEPENDENCIES}`
 /** Installs new.deb. An earlier attempt may have been interrupted. */
 export const INSTALL = `${START}
 dpkg --configure --pending >/dev/null 2>&1 || true
-with_apt install --reinstall --allow-downgrades ./new.deb
+# apt fails with an internal error if it should reinstall a package whose installation has failed.
+again=
+[ "$(dpkg-query --show --showformat '\${db:Status-Status}' essaim 2>/dev/null)" != installed ] || again=--reinstall
+with_apt install $again --allow-downgrades ./new.deb
 `
 
 /**
@@ -100,7 +105,7 @@ if step ordered installing; then
   if put new.deb; then
     step installing waiting
     while [ -e waiting ]; do sleep 0.5; done
-  elif grep -q 'essaimd.service' log; then echo 'the new essaimd did not start; see "journalctl -u essaimd" there' >reason
+  elif why=$(grep -m 1 '^essaimd did not start' log); then echo "the new $why" >reason
   else echo "dpkg has failed: $(grep -A 1 -m 1 error log | tr '\\n' ' ')" >reason
   fi
   kill $!

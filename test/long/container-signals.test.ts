@@ -12,7 +12,11 @@ const MOUNTS = ['--volume', '/usr:/usr:ro', '--volume', `${process.execPath}:/no
 
 /** Each prints `ready`, then a line for each signal. After SIGTERM, it waits a moment for a second one. */
 const PROGRAMS = {
-  bash: ['bash', '-c', 'trap "echo HUP" HUP; trap "echo TERM; n=3" TERM; n=-1; echo ready; while ((n--)); do sleep 0.1; done; exit 5'],
+  bash: [
+    'bash',
+    '-c',
+    'trap "echo HUP" HUP; trap "echo TERM; n=3" TERM; n=-1; echo ready; while ((n--)); do sleep 0.1; done; exit 5',
+  ],
   node: [
     '/node',
     '--eval',

@@ -14,6 +14,7 @@ export function checkDefaultRuntime(configuration: Configuration, runtimes: Read
     throw invalidArgument(
       'configuration',
       `specified default runtime '${configuration.defaultRuntime}' does not exist (known: ${[...runtimes.keys()].join(', ')})`,
+      { hint: 'install it, or choose another with --default-runtime' },
     )
   }
 }

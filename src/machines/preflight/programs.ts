@@ -35,6 +35,7 @@ const RUNTIME: Check = {
 export const PROGRAMS: readonly Check[] = [
   RUNTIME,
   program('conmon', 'monitoring containers while the daemon is stopped', 'conmon'),
+  program('tini-static', 'containers with --init', 'tini', limited),
   program('nft', 'checking the kernel and inspecting the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
   program('prlimit', 'limiting the memory of tar', 'util-linux'),
