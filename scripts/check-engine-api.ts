@@ -8,7 +8,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { parse } from 'yaml'
-import { KNOWN_ROUTES } from '../src/api/known-routes.ts'
+import { DOCKER_ROUTES } from '../src/api/known-routes.ts'
 
 const METHODS = ['get', 'head', 'post', 'put', 'delete'] as const
 
@@ -22,7 +22,7 @@ const specified = new Set(
     METHODS.filter((method) => method in operations).map((method) => `${method.toUpperCase()} ${path}`),
   ),
 )
-const known = new Set(KNOWN_ROUTES.map((route) => route.replaceAll('...}', '}')))
+const known = new Set(DOCKER_ROUTES.map((route) => route.replaceAll('...}', '}')))
 const unknown = [...specified].filter((route) => !known.has(route))
 for (const route of unknown) console.log(`not known here: ${route}`)
 for (const route of known) if (!specified.has(route)) console.log(`not in the specification: ${route}`)

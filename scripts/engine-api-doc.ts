@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { REQUESTS, type RequestTable } from '../src/api/fields/index.ts'
-import { KNOWN_ROUTES } from '../src/api/known-routes.ts'
+import { DOCKER_ROUTES } from '../src/api/known-routes.ts'
 import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../src/api/router.ts'
 
 const FILE = join(import.meta.dirname, '../docs/reference/engine-api.md')
@@ -16,6 +16,9 @@ Written by \`scripts/engine-api-doc.ts\` from the tables in \`src/api\`; do not 
 essaimd serves the Docker Engine API, versions 1.${String(OLDEST_API_VERSION)} to 1.${String(NEWEST_API_VERSION)}, on every socket that it listens on. A path without a version means the
 newest. An error is \`{"message": …}\` with the status of its class. A route that is known but not served answers 501 and names
 itself; any other path answers 404.
+
+This page lists Docker's routes. [openapi.yaml](openapi.yaml) describes those that only Essaim has, such as releases and backups, with their
+roles, requests and replies. Open it in a viewer for OpenAPI 3.1, or generate a client from it.
 
 A client has 60 s to send the headers, and 60 s for a JSON body. After that it gets 408. An archive may pause for 10 minutes.
 Attached streams, followed logs, events and idle connections have no time limit.
@@ -41,7 +44,7 @@ function tableOf(name: string, { fields, test }: RequestTable): string {
 }
 
 export function engineApiDoc(): string {
-  const routes = ['## Routes', '', ...KNOWN_ROUTES.map((route) => `- \`${route}\``), ''].join('\n')
+  const routes = ['## Routes', '', ...DOCKER_ROUTES.map((route) => `- \`${route}\``), ''].join('\n')
   return [
     INTRODUCTION,
     VERSIONS,

@@ -11,8 +11,9 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { StoredUser } from '../../proto/gen/objects.ts'
 import type { UserRole } from '../shared/api-types/users.ts'
 import { invalidArgument } from '../shared/base/errors.ts'
+import type { Method } from '../shared/api-types/route-names.ts'
 
-export type Method = 'GET' | 'HEAD' | 'POST' | 'PUT' | 'DELETE'
+export type { Method }
 
 /** The minor number of API version 1.x. */
 export type ApiVersion = number

@@ -5,6 +5,15 @@ import type { Socket } from 'node:net'
 import type { Duplex, Readable } from 'node:stream'
 import { text as readText } from 'node:stream/consumers'
 import { failedPrecondition, hasCode, unavailable } from '../shared/base/errors.ts'
+import type {
+  AnyRequest,
+  DownloadRoute,
+  Lines,
+  PlainRequest,
+  Replies,
+  RequestArgument,
+} from '../shared/api-types/calls.ts'
+import { fillRoute, type RouteName } from '../shared/api-types/route-names.ts'
 import { readError, toConnectionError, warnOfOlderEngine } from './client-errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { findEngine, type Contact, type KnownManagers } from './failover.ts'
@@ -13,12 +22,7 @@ import { dial, open } from './transport.ts'
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
 export const NEWEST_API_VERSION = 55
 
-export type QueryValue =
-  string | number | boolean | undefined | readonly string[] | Readonly<Record<string, readonly string[]>>
-
-export interface ApiCallOptions {
-  readonly query?: Readonly<Record<string, QueryValue>>
-  readonly body?: unknown
+interface TransferOptions {
   /** A body that is not JSON. */
   readonly stream?: Readable
   readonly contentType?: string
@@ -26,7 +30,29 @@ export interface ApiCallOptions {
   readonly signal?: AbortSignal
 }
 
-export interface EngineClient {
+export type ApiCallOptions = PlainRequest & TransferOptions
+
+/** Calls routes by their names, with their types: `call('GET /stacks/{name}', { params: { name } })`. */
+export interface EngineClient extends PathClient {
+  /** Returns a route's reply. @throws the engine's error, with its status in `facts.status` */
+  call<Name extends keyof Replies>(
+    name: Name,
+    ...request: RequestArgument<Name, TransferOptions>
+  ): Promise<Replies[Name]>
+  /** Yields the messages of a route that streams JSON. */
+  lines<Name extends keyof Lines>(
+    name: Name,
+    ...request: RequestArgument<Name, TransferOptions>
+  ): AsyncGenerator<Lines[Name]>
+  /** Returns the response of a route that sends no JSON, without reading its body. */
+  download<Name extends DownloadRoute>(
+    name: Name,
+    ...request: RequestArgument<Name, TransferOptions>
+  ): Promise<IncomingMessage>
+}
+
+/** Calls any path, and knows nothing about requests and replies. */
+interface PathClient {
   /** The endpoint that the user has named. */
   readonly endpoint: EngineEndpoint
   /** Returns that endpoint, or another manager if it does not work now. */
@@ -63,7 +89,7 @@ export function createEngineClient(endpoint: EngineEndpoint, settings: ClientOpt
     if ((response.statusCode ?? 500) >= 400) throw await readError(response)
     return response
   }
-  return {
+  return withRoutes({
     endpoint,
     findEndpoint: () => calls.findEndpoint(),
     version: async () => calls.versionOf(await calls.contact()),
@@ -83,6 +109,21 @@ export function createEngineClient(endpoint: EngineEndpoint, settings: ClientOpt
       const headers = { ...options.headers, Connection: 'Upgrade', Upgrade: 'tcp' }
       return calls.make('POST', path, { ...options, headers }, awaitUpgrade)
     },
+  })
+}
+
+/** Adds the calls by a route's name. */
+export function withRoutes(client: PathClient): EngineClient {
+  const byPath = (name: RouteName, request: unknown): [method: string, path: string, options: ApiCallOptions] => {
+    const { params, ...options } = (request ?? {}) as AnyRequest & TransferOptions
+    const { method, path } = fillRoute(name, params)
+    return [method, path, options]
+  }
+  return {
+    ...client,
+    call: async (name, ...[request]) => client.json(...byPath(name, request)),
+    lines: (name, ...[request]) => client.messages(...byPath(name, request)),
+    download: async (name, ...[request]) => client.raw(...byPath(name, request)),
   }
 }
 

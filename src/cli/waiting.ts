@@ -1,6 +1,6 @@
 /** Tells the user at a terminal what a silent command is waiting for. Scripts get no such lines. */
 import { once } from 'node:events'
-import type { ApiCallOptions, EngineClient } from './client.ts'
+import { type ApiCallOptions, type EngineClient, withRoutes } from './client.ts'
 
 /** The part of standard error that is needed. */
 export interface Terminal {
@@ -57,7 +57,7 @@ export async function announceWait<T>(terminal: Terminal, text: string, work: Pr
 
 /** Returns a client that announces each slow call. */
 export function withWaitingLines(client: EngineClient, terminal: Terminal): EngineClient {
-  return {
+  return withRoutes({
     ...client,
     json<T>(method: string, path: string, options?: ApiCallOptions) {
       const answer = client.json<T>(method, path, options)
@@ -87,5 +87,5 @@ export function withWaitingLines(client: EngineClient, terminal: Terminal): Engi
         await messages.return(undefined)
       }
     },
-  }
+  })
 }

@@ -87,7 +87,7 @@ test("the guides' searches find the lines of removed tasks, and sort a stack's l
 test('a search with invalid parameters or an unknown name is refused with the reason', async () => {
   for (const [query, status, message] of [
     ['grep=(', 400, /"grep".*Unterminated group/],
-    ['tail=10001', 400, /"tail": 0 to 10000/],
+    ['tail=10001', 400, /"tail": it must be from 0 to 10000/],
     ['since=soon', 400, /"since"/],
     ['stream=stdin', 400, /stdout or stderr/],
     ['follow=1&until=1', 400, /"until"/],

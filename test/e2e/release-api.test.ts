@@ -176,7 +176,7 @@ test('a request with a mistake is refused with the field', async () => {
   const cases = [
     [{}, /Services or RollbackTo must be given/],
     [{ Services: 'web' }, /Services/],
-    [{ Services: [{}] }, /Services\[\]\.Spec must be an object/],
+    [{ Services: [{}] }, /Services\[0\]\.Spec is required/],
     [{ ...shop(), ResolveImage: 'often' }, /always, changed or never/],
     [{ ...shop(), Networks: [], Services: [{ Spec: spec('x', '', { Mode: 1 }) }] }, /service shop_x: .*Mode/],
     [

@@ -1,45 +1,13 @@
 /** Converts the `Build` and the `Shipped` paths of a release's service into builds, and placeholders in its specs. */
-import * as z from 'zod/mini'
 import { BuildSpec } from '../../../proto/gen/objects.ts'
-import type { ReleaseContent, ReleaseService } from '../../shared/api-types/releases.ts'
+import type { ReleaseBuild, ReleaseContent, ReleaseService } from '../../shared/api-types/releases.ts'
 import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../shared/base/built-images.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 
 type Json = ReleaseService['Spec']
 
-/** The inputs of all builds of a release are one entry of the Raft log. */
-const MAX_DOCKERFILE_LENGTH = 128 << 10
-const MAX_SHIPPED_PATHS = 100
 /** The build node searches all output for each line. A bundle of all public certificates has about 3,500. */
 const MAX_SECRET_LINES = 5_000
-
-const TEXTS = z.optional(z.record(z.string(), z.string()))
-const TREE = z.string().check(z.regex(/^sha256:[a-f\d]{64}$/, 'must be the digest of an uploaded tree of files'))
-const BUILD = z.strictObject({
-  Context: TREE,
-  Dockerfile: z
-    .string()
-    .check(z.minLength(1, 'is empty'), z.maxLength(MAX_DOCKERFILE_LENGTH, 'is longer than 128 KiB')),
-  Args: TEXTS,
-  Target: z.optional(z.string()),
-  Labels: TEXTS,
-  Secrets: z.optional(z.record(z.string(), z.base64('must be base64'))),
-  RegistryAuth: TEXTS,
-  ExtraHosts: z.optional(z.array(z.string())),
-  Network: z.optional(z.literal('none', 'must be "none", or left out')),
-  ShmSize: z.optional(z.int().check(z.nonnegative('must not be negative'))),
-  Platform: z.optional(z.string().check(z.regex(/^linux\/\w+(\/\w+)?$/, 'must be a platform such as linux/arm64'))),
-  NoCache: z.optional(z.boolean()),
-  Pull: z.optional(z.boolean()),
-})
-const SOURCES = z.object({
-  Build: z.optional(BUILD),
-  Shipped: z.optional(
-    z
-      .array(z.strictObject({ Context: TREE, Subpath: z.string(), Target: z.string() }))
-      .check(z.maxLength(MAX_SHIPPED_PATHS, `may have ${MAX_SHIPPED_PATHS} paths`)),
-  ),
-})
 
 /**
  * Returns the services with placeholders for their images and with mounts for their shipped paths, and the builds that
@@ -59,7 +27,7 @@ export function toBuilds(
   const builds = new Map<string, BuildSpec>()
   const services = sent.map((each) => {
     const service = String(each.Spec['Name'])
-    const { Build, Shipped = [] } = parseSources(service, each)
+    const { Build, Shipped = [] } = each
     // Arguments and secrets are left out: the Compose file has them.
     const files = Build && { Build: { Context: Build.Context, Dockerfile: Build.Dockerfile } }
     if (files !== undefined || Shipped.length > 0) inputs.set(service, { ...files, Shipped })
@@ -80,18 +48,7 @@ export function toBuilds(
   return { services, builds: [...builds.values()], inputs: Object.fromEntries(inputs) }
 }
 
-function parseSources(service: string, sent: ReleaseService): z.infer<typeof SOURCES> {
-  const parsed = SOURCES.safeParse(sent)
-  if (parsed.success) return parsed.data
-  const [issue] = parsed.error.issues
-  const field = issue?.path.join('.') ?? ''
-  const problem =
-    issue?.code === 'unrecognized_keys' ? `has the unknown field ${issue.keys.join(', ')}` : issue?.message
-  const text = issue?.code === 'invalid_type' ? `must have the type ${issue.expected}` : problem
-  throw invalidArgument('bad-build', `service ${service}: ${field} ${text ?? ''}`, { facts: { field } })
-}
-
-function toBuildSpec(name: string, service: string, build: z.infer<typeof BUILD>): BuildSpec {
+function toBuildSpec(name: string, service: string, build: ReleaseBuild): BuildSpec {
   const secrets = Object.entries(build.Secrets ?? {}).map(([id, data]) => [id, Buffer.from(data, 'base64')] as const)
   const text = Buffer.concat(secrets.map(([, data]) => data)).toString('latin1')
   if (secrets.length + text.split(/[\r\n]+/, MAX_SECRET_LINES).length > MAX_SECRET_LINES)

@@ -9,14 +9,6 @@ import { configSpecFromJson, secretSpecFromJson } from './payloads.ts'
 import { toBuilds } from './release-builds.ts'
 import { serviceSpecFromJson } from './services.ts'
 
-/** A request as `RELEASE_FIELDS` reads it: every field has its type, but may be missing. */
-type Sent<T> = {
-  readonly [K in keyof T]?: NonNullable<T[K]> extends readonly (infer Item extends object)[]
-    ? readonly Sent<Item>[]
-    : T[K]
-}
-export type SentRelease = Sent<Json.ReleaseRequest & Json.RollbackRequest>
-
 const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], DependencyCondition>> = {
   'in-order': DependencyCondition.IN_ORDER,
   service_started: DependencyCondition.STARTED,
@@ -39,16 +31,15 @@ const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
  * @param version of the client's API
  * @throws invalid-argument; the fact `field` names the field
  */
-export function wantedStackFromJson(stack: string, sent: SentRelease, version: number): WantedStack {
-  const { Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
+export function wantedStackFromJson(stack: string, sent: Json.SentRelease, version: number): WantedStack {
+  const { Services = [], Networks = [], Secrets = [], Configs = [], Sources = [], Commit = '' } = sent
   if (Commit.length > MAX_COMMIT_LENGTH || /\p{C}/u.test(Commit))
     throw badRelease('Commit', `must be one line of at most ${MAX_COMMIT_LENGTH} characters`)
-  const checked = (sent.Services ?? []).map(checkService)
-  requireFewServices(checked)
-  const { services, builds, inputs } = toBuilds(stack, checked)
-  const namesOf = (objects: readonly { readonly Name?: string }[]): string[] => objects.map(({ Name = '' }) => Name)
-  const isKept = ({ External, Data }: Sent<Json.ReleaseFile>): boolean => External !== true && Data === undefined
-  const hasData = (file: Sent<Json.ReleaseFile>): boolean => file.External !== true && !isKept(file)
+  requireFewServices(Services)
+  const { services, builds, inputs } = toBuilds(stack, Services)
+  const namesOf = (objects: readonly { readonly Name: string }[]): string[] => objects.map(({ Name }) => Name)
+  const isKept = ({ External, Data }: Json.ReleaseFile): boolean => !External && Data === undefined
+  const hasData = (file: Json.ReleaseFile): boolean => !file.External && !isKept(file)
   return {
     ...WantedStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
     services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
@@ -61,7 +52,7 @@ export function wantedStackFromJson(stack: string, sent: SentRelease, version: n
     externalConfigs: namesOf(Configs.filter(({ External }) => External)),
     keptSecrets: namesOf(Secrets.filter(isKept)),
     keptConfigs: namesOf(Configs.filter(isKept)),
-    sources: Sources.map(({ Name = '', Text = '' }) => ({ name: Name, text: Text })),
+    sources: Sources.map(({ Name, Text }) => ({ name: Name, text: Text })),
   }
 }
 
@@ -71,25 +62,8 @@ function requireFewServices(services: readonly Json.ReleaseService[]): void {
     services.reduce((sum, each) => sum + count(each) * (1 + (each.PreStart?.length ?? 0)), 0)
   if (sumOf(() => 1) > MAX_RELEASE_SERVICES)
     throw badRelease('Services', `may have ${MAX_RELEASE_SERVICES} entries, with their steps of PreStart`)
-  if (sumOf(({ Shipped }) => (Array.isArray(Shipped) ? Shipped.length : 0)) > MAX_SHIPPED_MOUNTS)
+  if (sumOf(({ Shipped = [] }) => Shipped.length) > MAX_SHIPPED_MOUNTS)
     throw badRelease('Services[].Shipped', `may have ${MAX_SHIPPED_MOUNTS} paths in all services together`)
-}
-
-function checkService({
-  Spec,
-  PreStart = [],
-  DependsOn = [],
-  ...rest
-}: Sent<Json.ReleaseService>): Json.ReleaseService {
-  if (!isObject(Spec)) throw badRelease('Services[].Spec', 'must be an object')
-  if (!Array.isArray(PreStart) || !PreStart.every(isObject))
-    throw badRelease('Services[].PreStart', 'must be a list of specs')
-  const dependencies = DependsOn.map(({ Service = '', Condition = 'in-order', Required = true }) => {
-    if (Object.hasOwn(CONDITIONS, Condition)) return { Service, Condition, Required }
-    throw badRelease('Services[].DependsOn[].Condition', `must be one of ${Object.keys(CONDITIONS).join(', ')}`)
-  })
-  // `toBuilds` checks the rest.
-  return { ...rest, Spec, PreStart, DependsOn: dependencies } as Json.ReleaseService
 }
 
 /** Returns the service, followed by the jobs of its `pre_start`. */

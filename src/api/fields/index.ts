@@ -1,5 +1,5 @@
 /**
- * All requests of the Engine API with a JSON body, and their fields.
+ * All requests of Docker's routes with a JSON body, and their fields.
  *
  * Routes read a body with `readBody`. It checks types, ignores the case of names, and ignores unknown fields, as dockerd
  * does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the tables, and a test
@@ -11,7 +11,6 @@ import { SERVICE_FIELDS } from '../../shared/service-spec/service.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'
-import { BACKUP_ENABLE_FIELDS, CLUSTER_RESTORE_FIELDS, VOLUME_RESTORE_FIELDS } from './backups.ts'
 import {
   CONTAINER_CREATE_FIELDS,
   CONTAINER_UPDATE_FIELDS,
@@ -19,25 +18,13 @@ import {
   EXEC_START_FIELDS,
 } from './containers.ts'
 import { NETWORK_CONNECT_FIELDS, NETWORK_CREATE_FIELDS, NETWORK_DISCONNECT_FIELDS } from './networks.ts'
-import { RELEASE_FIELDS } from './releases.ts'
 import {
   NODE_UPDATE_FIELDS,
-  PROBE_FIELDS,
-  REBOOT_FIELDS,
   SWARM_INIT_FIELDS,
   SWARM_JOIN_FIELDS,
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
-  UPGRADE_FIELDS,
 } from './swarm.ts'
-import {
-  API_ENABLE_FIELDS,
-  DASHBOARD_ENABLE_FIELDS,
-  DASHBOARD_LINK_FIELDS,
-  USER_CERTIFICATE_FIELDS,
-  USER_FIELDS,
-} from './users.ts'
-import { KEY_LINK_FIELDS, OWN_KEY_FIELDS, PASSKEY_FIELDS } from './users.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -50,9 +37,6 @@ const SERVICES = 'test/unit/api/convert/fields.test.ts: a specification that is 
 const SWARM = 'test/unit/api/request-fields.test.ts: a spec of the cluster'
 const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
-const TEAM = 'test/e2e/team-users.test.ts'
-const MACHINES = 'test/long/machines.test.ts'
-const USERS = 'test/e2e/users.test.ts'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
 
 const VOLUME_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
@@ -110,38 +94,6 @@ const BUILD_FIELDS: readonly Field[] = fieldsUnder('', [
   ],
 ])
 
-const HTTPS = { test: 'test/e2e/https.test.ts' }
-
-/** A field that is absent keeps its value. */
-const HTTP_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['HttpPort', 'integer', 'port for HTTP on every node; 80 at first'],
-  ['HttpsPort', 'integer', 'port for HTTPS on every node; 443 at first'],
-  ['TrustedProxies', 'texts', 'subnets of proxies whose X-Forwarded-* headers are kept'],
-  ['RedirectToHttps', 'flag', 'redirects plain requests for hosts that have a certificate; true at first', HTTPS],
-  ['Email', 'text', 'contact address for the certificate authority'],
-  ['AcmeDirectory', 'text', "URL of the authority's directory; empty for Let's Encrypt", HTTPS],
-  ['AcmeCA', 'text', 'further roots for the authority and the DNS webhook, as PEM', HTTPS],
-  ['EabKeyID', 'text', 'key id of the external account binding', HTTPS],
-  ['EabSecret', 'text', 'name of the secret with its key', HTTPS],
-  ['Challenge', 'text', 'http or dns', HTTPS],
-  ['DnsProvider', 'text', 'rfc2136://host, the URL of a webhook, or the path of a command', HTTPS],
-  ['DnsSecret', 'text', 'name of the secret with its credentials', HTTPS],
-  ['DnsResolver', 'text', 'DNS server that is asked whether a record is visible', HTTPS],
-])
-
-const HTTP_IMPORT_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['Values', 'labels', "Traefik's configuration, with keys such as `http.routers.blog.rule`"],
-])
-
-const ALERT_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['URL', 'text', 'a webhook, or a mail server as `smtp://user:password@host:587`'],
-  ['Name', 'text', 'name of the target; by default its format'],
-  ['Format', 'text', 'json, slack, discord, ntfy, email or heartbeat; by default chosen by the URL'],
-  ['To', 'texts', 'recipients of e-mails'],
-  ['From', 'text', 'sender of e-mails; by default the first recipient'],
-  ['CA', 'text', 'PEM of a private authority of the server'],
-])
-
 export const REQUESTS = {
   'POST /containers/create': {
     fields: CONTAINER_CREATE_FIELDS,
@@ -162,33 +114,13 @@ export const REQUESTS = {
   'POST /swarm/join': { fields: SWARM_JOIN_FIELDS, test: JOIN },
   'POST /swarm/update': { fields: SWARM_SPEC_FIELDS, test: SWARM },
   'POST /swarm/unlock': { fields: SWARM_UNLOCK_FIELDS, test: JOIN },
-  'POST /swarm/upgrade': { fields: UPGRADE_FIELDS, test: MACHINES },
-  'POST /swarm/reboot': { fields: REBOOT_FIELDS, test: MACHINES },
-  'POST /swarm/probe': { fields: PROBE_FIELDS, test: MACHINES },
   'POST /nodes/{id}/update': { fields: NODE_UPDATE_FIELDS, test: SWARM },
   'POST /services/create': { fields: SERVICE_FIELDS, test: SERVICES },
   'POST /services/{id}/update': { fields: SERVICE_FIELDS, test: SERVICES },
-  'POST /stacks/{name}/releases': { fields: RELEASE_FIELDS, test: 'test/e2e/release-api.test.ts' },
   'POST /secrets/create': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /secrets/{id}/update': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /configs/create': { fields: CONFIG_FIELDS, test: PAYLOAD },
   'POST /configs/{id}/update': { fields: CONFIG_FIELDS, test: PAYLOAD },
-  'POST /backups/enable': { fields: BACKUP_ENABLE_FIELDS, test: 'test/e2e/backups.test.ts' },
-  'POST /backups/restore': { fields: VOLUME_RESTORE_FIELDS, test: 'test/e2e/backups.test.ts' },
-  'POST /backups/restore-cluster': { fields: CLUSTER_RESTORE_FIELDS, test: 'test/e2e/backup-recovery.test.ts' },
-  'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
-  'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
-  'POST /alerts/create': { fields: ALERT_CREATE_FIELDS, test: 'test/e2e/incidents.test.ts' },
-  'POST /api/enable': { fields: API_ENABLE_FIELDS, test: USERS },
-  'POST /dashboard/enable': { fields: DASHBOARD_ENABLE_FIELDS, test: 'test/e2e/dashboard-access.test.ts' },
-  'POST /dashboard/links': { fields: DASHBOARD_LINK_FIELDS, test: 'test/e2e/dashboard-access.test.ts' },
-  'POST /users/create': { fields: USER_FIELDS, test: USERS },
-  'POST /users/{id}/update': { fields: USER_FIELDS, test: USERS },
-  'POST /users/{id}/certificate': { fields: USER_CERTIFICATE_FIELDS, test: USERS },
-  'POST /users/links': { fields: KEY_LINK_FIELDS, test: TEAM },
-  'POST /keys/create': { fields: OWN_KEY_FIELDS, test: TEAM },
-  'POST /keys/renew': { fields: OWN_KEY_FIELDS, test: TEAM },
-  'POST /keys/passkeys/create': { fields: PASSKEY_FIELDS, test: 'test/long/dashboard-passkeys.test.ts' },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

@@ -79,27 +79,3 @@ export const NODE_UPDATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Role', 'text', 'worker or manager'],
   ['Availability', 'text', 'active, pause or drain'],
 ])
-
-export const UPGRADE_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['Files', 'objects', 'answers of `POST /swarm/packages`; without them, the packages come from the repository'],
-  ['Files[].Architecture', 'text', 'amd64 or arm64'],
-  ['Files[].Digest', 'text', 'SHA-256 of the file'],
-  ['Files[].NodeID', 'text', 'the manager that has the file'],
-  ...REPOSITORY,
-  ['Version', 'text', 'version in the repository; by default the newest'],
-  ['Trial', 'flag', 'keeps the way back open until `POST /swarm/maintenance/finish`'],
-  ['Timeout', 'integer', 'time for one node, ns; 5 minutes by default'],
-])
-
-export const REBOOT_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['Nodes', 'texts', 'names or ids'],
-  ['All', 'flag', 'all nodes, except drained ones that are off'],
-  ['IfNeeded', 'flag', 'only nodes that have the file /run/reboot-required'],
-  ['DryRun', 'flag', 'only returns the nodes and the interruptions'],
-  ['Timeout', 'integer', 'time for the tasks to leave a node, ns; 5 minutes by default'],
-])
-
-export const PROBE_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['Address', 'text', 'IP address of a machine that is about to join'],
-  ['Ports', 'texts', 'such as 2377/tcp; a UDP port gets datagrams, which only the machine can confirm'],
-])

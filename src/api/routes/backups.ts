@@ -4,8 +4,9 @@ import { hasRole, mayDeploy } from '../../shared/access/index.ts'
 import type {
   BackupOutcome,
   BackupSubject,
-  ClusterRestoreRequest,
-  VolumeRestoreRequest,
+  BackupStatus,
+  RecoveryMessage,
+  RestoredVolume,
 } from '../../shared/api-types/backups.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
@@ -15,8 +16,8 @@ import type { BackupCommands } from '../../data/backup/contract.ts'
 import type { BackupCommand } from '../../shared/peer/calls/backup.ts'
 import type { ControlClient } from '../control-client.ts'
 import { findSubject, toBackupStatus, type CoordinatorJob } from '../convert/backups.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, JsonStream, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 
 type Command = BackupCommand['command']
 const COMMANDS: readonly Command[] = ['save', 'verify', 'remove', 'test', 'cancel']
@@ -32,62 +33,50 @@ export interface BackupRouteDeps {
 }
 
 export function backupRoutes(deps: BackupRouteDeps): readonly ApiRoute[] {
-  const post = (name: string, handle: (ctx: RouteContext) => Promise<void>): ApiRoute => ({
-    method: 'POST',
-    path: `/backups/${name}`,
-    role: name === 'save' || name === 'restore' ? 'deployer' : 'admin',
-    long: true,
-    handle,
-  })
   const { control } = deps
   // Only a few backups run at once. A deployer must not fill their queue.
   const turns = new KeyedQueue()
-  const inTurn = (ctx: RouteContext, work: () => Promise<void>): Promise<void> => {
+  const inTurn = <T>(ctx: Caller, work: () => Promise<T>): Promise<T> => {
     const deployer = deployerOf(ctx)
     return deployer ? turns.run(deployer.id, work) : work()
   }
   return [
-    {
-      method: 'GET',
-      path: '/backups',
-      role: 'deployer',
-      handle: (ctx) => list(ctx, deps),
-    },
-    post('enable', async (ctx) => {
-      const body = await readBody(ctx, 'POST /backups/enable')
-      ctx.json(200, await (await deps.commands()).enable(body, ctx.signal))
+    ownRoute('GET /backups', (ctx) => list(ctx, deps)),
+    ownRoute('POST /backups/enable', async ({ body, signal }) => (await deps.commands()).enable(body, signal)),
+    ownRoute('POST /backups/disable', async ({ signal }) => {
+      await control.updateBackups(UpdateBackupsRequest.fromPartial({ enabled: false }), signal)
     }),
-    post('disable', async (ctx) => {
-      await control.updateBackups(UpdateBackupsRequest.fromPartial({ enabled: false }), ctx.signal)
-      ctx.empty(200)
+    ownRoute('POST /backups/resume', async ({ signal }) => {
+      await control.updateBackups(UpdateBackupsRequest.fromPartial({ resume: true }), signal)
     }),
-    post('resume', async (ctx) => {
-      await control.updateBackups(UpdateBackupsRequest.fromPartial({ resume: true }), ctx.signal)
-      ctx.empty(200)
+    ownRoute('POST /backups/key', async (ctx) => {
+      const { settings } = await withTarget(ctx, deps)
+      return { RecoveryKey: settings?.recoveryKey ?? '' }
     }),
-    post('key', async (ctx) => ctx.json(200, { RecoveryKey: (await withTarget(ctx, deps)).settings?.recoveryKey })),
-    ...COMMANDS.map((command) => post(command, (ctx) => inTurn(ctx, () => run(ctx, deps, command)))),
-    post('restore', (ctx) => restore(ctx, deps)),
-    post('restore-cluster', (ctx) => recover(ctx, deps)),
+    ...COMMANDS.map((command) =>
+      ownRoute(`POST /backups/${command}`, (ctx) => inTurn(ctx, () => run(ctx, deps, command))),
+    ),
+    ownRoute('POST /backups/restore', (ctx) => restore(ctx, deps)),
+    ownRoute('POST /backups/restore-cluster', (ctx) => recover(ctx, deps)),
   ]
 }
 
-async function list(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
+async function list(ctx: Caller, deps: BackupRouteDeps): Promise<BackupStatus> {
   const overview = await deps.control.getBackups({}, ctx.signal)
   // A coordinator that does not answer runs no job that could succeed.
   const jobs =
     overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
   const status = toBackupStatus(onlyOwn(ctx, overview), jobs)
-  ctx.json(200, deployerOf(ctx) ? { ...status, URL: '', Warnings: [] } : status)
+  return deployerOf(ctx) ? { ...status, URL: '', Warnings: [] } : status
 }
 
-const deployerOf = ({ user }: RouteContext) => (user && !hasRole(user, 'admin') ? user : undefined)
+const deployerOf = ({ user }: Caller) => (user && !hasRole(user, 'admin') ? user : undefined)
 
 /** Errors may quote the target and its answers. */
 const ASK_ADMIN = 'an admin can see the reason with "essaim backup ls"'
 
 /** For a deployer, only the volumes of its stacks exist. */
-function onlyOwn(ctx: RouteContext, overview: BackupOverview): BackupOverview {
+function onlyOwn(ctx: Caller, overview: BackupOverview): BackupOverview {
   const user = deployerOf(ctx)
   if (user === undefined) return overview
   const items = overview.items.flatMap(({ repository, problem, ...item }) => {
@@ -99,13 +88,17 @@ function onlyOwn(ctx: RouteContext, overview: BackupOverview): BackupOverview {
   return { ...overview, items }
 }
 
-async function withTarget(ctx: RouteContext, { control }: BackupRouteDeps): Promise<BackupOverview> {
+async function withTarget(ctx: Caller, { control }: BackupRouteDeps): Promise<BackupOverview> {
   const overview = await control.getBackups({}, ctx.signal)
   if (overview.settings?.target) return onlyOwn(ctx, overview)
   throw failedPrecondition('backups-off', 'the cluster has no backups: run "essaim backup enable --to URL"')
 }
 
-async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): Promise<void> {
+async function run(
+  ctx: RouteCall<`POST /backups/${Command}`>,
+  deps: BackupRouteDeps,
+  command: Command,
+): Promise<readonly BackupOutcome[]> {
   const overview = await withTarget(ctx, deps)
   const { Items, Enabled, ReadOnly } = toBackupStatus(overview)
   if ((command === 'save' || command === 'remove') && (ReadOnly || !Enabled)) {
@@ -118,7 +111,7 @@ async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): 
   const items = new Map(overview.items.map((item) => [item.repository?.id, item]))
   const obstacleOf = (subject: BackupSubject) => findObstacle(command, subject, items.get(subject.Repository)?.source)
   const applies = (subject: BackupSubject): boolean => obstacleOf(subject) === undefined
-  const names = ctx.query.all('volume')
+  const names = ctx.query.volume
   if (command === 'remove' && names.length === 0) throw invalidArgument('bad-parameter', 'name at least one volume')
   const chosen = names.length === 0 ? Items.filter(applies) : names.map((name) => findSubject(Items, name, applies))
   const other = chosen.find((subject) => !applies(subject))
@@ -127,12 +120,11 @@ async function run(ctx: RouteContext, deps: BackupRouteDeps, command: Command): 
   const order = { command, repositories, ...(deployerOf(ctx) && { extra: true }) }
   const errors = await (await deps.commands()).run(deps.coordinatorOf(overview), order, ctx.signal)
   const after = new Map(toBackupStatus(await withTarget(ctx, deps)).Items.map((each) => [each.Repository, each]))
-  const outcomes = Items.flatMap((subject) => {
+  return Items.flatMap((subject) => {
     const error = errors[subject.Repository]
     if (error === undefined) return []
     return toOutcome(command, after.get(subject.Repository) ?? subject, deployerOf(ctx) ? error && ASK_ADMIN : error)
   })
-  ctx.json(200, outcomes)
 }
 
 function toOutcome(command: Command, subject: BackupSubject, error: string): BackupOutcome {
@@ -163,26 +155,22 @@ function parseTime(text: string | undefined, nowMs: number): number {
   throw invalidArgument('bad-time', `invalid time "${text}": use ${forms}`, { facts: { field: 'At' } })
 }
 
-async function restore(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
-  const {
-    Volumes = [],
-    At,
-    As = '',
-    Node = '',
-    Stack = '',
-  }: VolumeRestoreRequest = await readBody(ctx, 'POST /backups/restore')
+async function restore(
+  ctx: RouteCall<'POST /backups/restore'>,
+  deps: BackupRouteDeps,
+): Promise<readonly RestoredVolume[]> {
+  const { Volumes = [], At, As = '', Node = '', Stack = '' } = ctx.body
   if (Volumes.length === 0) throw invalidArgument('bad-restore', 'name at least one volume')
   const { Items } = toBackupStatus(await withTarget(ctx, deps))
   const repositories = Volumes.map((name) => findSubject(Items, name, ({ Backups }) => Backups.length > 0).Repository)
   const request = { repositories, atMs: parseTime(At, deps.nowMs()), asName: As, node: Node, stack: Stack }
-  ctx.json(200, await (await deps.commands()).restore({ ...request, deployerId: deployerOf(ctx)?.id }, ctx.signal))
+  return await (await deps.commands()).restore({ ...request, deployerId: deployerOf(ctx)?.id }, ctx.signal)
 }
 
-async function recover(ctx: RouteContext, deps: BackupRouteDeps): Promise<void> {
-  const body: ClusterRestoreRequest = await readBody(ctx, 'POST /backups/restore-cluster')
-  const messages = (await deps.commands()).recover({ ...body, atMs: parseTime(body.At, deps.nowMs()) }, ctx.signal)
-  // The status is sent with the first message, so that an earlier error can still set it.
-  let stream: JsonStream | undefined
-  for await (const message of messages) await (stream ??= ctx.jsonStream()).write(message)
-  ;(stream ?? ctx.jsonStream()).end()
+async function* recover(
+  { body, signal }: RouteCall<'POST /backups/restore-cluster'>,
+  deps: BackupRouteDeps,
+): AsyncGenerator<RecoveryMessage> {
+  const commands = await deps.commands()
+  yield* commands.recover({ ...body, atMs: parseTime(body.At, deps.nowMs()) }, signal)
 }

@@ -3,36 +3,30 @@ import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { hasRole, nameOf } from '../../shared/access/index.ts'
 import { LOGIN_FRAGMENT } from '../../shared/api-types/dashboard.ts'
 import type { DashboardLink, DashboardSession, DashboardStatus } from '../../shared/api-types/dashboard.ts'
-import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { notFound } from '../../shared/base/errors.ts'
 import { createCode, hashSecret, readBearer } from '../../shared/base/bearer-tokens.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { callerOf, readLinkUser, type UserRouteDeps } from './users.ts'
 
 type Deps = Pick<UserRouteDeps, 'control' | 'settle' | 'now'>
 
 export function dashboardRoutes(deps: Deps): readonly ApiRoute[] {
-  const route = (
-    role: ApiRoute['role'],
-    method: ApiRoute['method'],
-    path: string,
-    answer: (ctx: RouteContext, deps: Deps) => Promise<unknown>,
-  ): ApiRoute => ({ role, method, path, handle: async (ctx) => ctx.json(200, await answer(ctx, deps)) })
   return [
-    route('viewer', 'GET', '/dashboard', readStatus),
-    route('admin', 'POST', '/dashboard/enable', enable),
-    route('admin', 'POST', '/dashboard/disable', (ctx) => setDomain(ctx, deps, '')),
-    route('viewer', 'POST', '/dashboard/links', createLink),
-    route('viewer', 'GET', '/dashboard/sessions', listSessions),
-    route('viewer', 'DELETE', '/dashboard/sessions/{id}', endSession),
+    ownRoute('GET /dashboard', (ctx) => readStatus(ctx, deps)),
+    ownRoute('POST /dashboard/enable', (ctx) => setDomain(ctx, deps, ctx.body.Domain.toLowerCase())),
+    ownRoute('POST /dashboard/disable', (ctx) => setDomain(ctx, deps, '')),
+    ownRoute('POST /dashboard/links', (ctx) => createLink(ctx, deps)),
+    ownRoute('GET /dashboard/sessions', (ctx) => listSessions(ctx, deps)),
+    ownRoute('DELETE /dashboard/sessions/{id}', (ctx) => endSession(ctx, deps)),
   ]
 }
 
 /** Returns the caller if it may manage only its own links and sessions. */
-const findLimited = ({ user }: RouteContext): StoredUser | undefined =>
+const findLimited = ({ user }: Caller): StoredUser | undefined =>
   user !== undefined && !hasRole(user, 'admin') ? user : undefined
 
-async function readStatus({ signal }: RouteContext, { control }: Deps): Promise<DashboardStatus> {
+async function readStatus({ signal }: Caller, { control }: Deps): Promise<DashboardStatus> {
   const [access, http] = await Promise.all([
     control.getAccess({ knownRevision: -1 }, signal),
     control.getHttp({}, signal),
@@ -44,21 +38,15 @@ async function readStatus({ signal }: RouteContext, { control }: Deps): Promise<
   return { URL: new URL(`https://${domain}:${httpsPort}`).origin, Warnings }
 }
 
-async function enable(ctx: RouteContext, deps: Deps): Promise<DashboardStatus> {
-  const { Domain }: { readonly Domain?: string } = await readBody(ctx, 'POST /dashboard/enable')
-  if (!Domain) throw invalidArgument('bad-field', 'Domain is required: use a host name such as cluster.example.org')
-  return setDomain(ctx, deps, Domain.toLowerCase())
-}
-
-async function setDomain(ctx: RouteContext, deps: Deps, domain: string): Promise<DashboardStatus> {
+async function setDomain(ctx: Caller, deps: Deps, domain: string): Promise<DashboardStatus> {
   await deps.control.updateDashboard({ domain }, ctx.signal)
   const problem = await deps.settle()
   const { URL, Warnings } = await readStatus(ctx, deps)
   return { URL, Warnings: problem === '' ? Warnings : [...Warnings, problem] }
 }
 
-async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink> {
-  const body: { readonly User?: string } = await readBody(ctx, 'POST /dashboard/links')
+async function createLink(ctx: RouteCall<'POST /dashboard/links'>, deps: Deps): Promise<DashboardLink> {
+  const { body } = ctx
   const User = readLinkUser(ctx, body.User)
   const code = createCode()
   const { id: callerId = '', certificates = [] } = ctx.user ?? {}
@@ -71,7 +59,7 @@ async function createLink(ctx: RouteContext, deps: Deps): Promise<DashboardLink>
   return { User, URL: `${URL}/${LOGIN_FRAGMENT}${code}`, Expires: new Date(link.notAfterMs).toISOString() }
 }
 
-async function listSessions(ctx: RouteContext, { control, now }: Deps): Promise<readonly DashboardSession[]> {
+async function listSessions(ctx: Caller, { control, now }: Deps): Promise<readonly DashboardSession[]> {
   const { users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
   const limited = findLimited(ctx)
   const ownHash = hashSecret(readBearer(ctx.headers))
@@ -92,8 +80,11 @@ async function listSessions(ctx: RouteContext, { control, now }: Deps): Promise<
     }))
 }
 
-async function endSession(ctx: RouteContext, deps: Deps): Promise<object> {
-  const reference = ctx.params['id'] ?? ''
+async function endSession(
+  ctx: RouteCall<'DELETE /dashboard/sessions/{id}'>,
+  deps: Deps,
+): Promise<Record<string, never>> {
+  const reference = ctx.params.id
   if (!(await listSessions(ctx, deps)).some(({ ID }) => ID === reference))
     throw notFound('session-not-found', `session ${reference} not found`)
   await deps.control.endSession({ reference, force: false }, ctx.signal)

@@ -5,7 +5,6 @@ import { failedPrecondition } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import type { ControlClient } from '../control-client.ts'
-import { badRelease, type SentRelease } from '../convert/releases.ts'
 import type { RouteContext } from '../route.ts'
 
 export interface DataCheckDeps {
@@ -15,8 +14,6 @@ export interface DataCheckDeps {
 
 type Caller = Pick<RouteContext, 'user' | 'signal'>
 
-/** They must fit into one call to a node. */
-const MAX_CHECKS = 200
 const ASK_TIMEOUT_MS = 10_000
 
 /**
@@ -27,7 +24,7 @@ const ASK_TIMEOUT_MS = 10_000
 export async function runDataChecks(
   caller: Caller,
   { control, peers }: DataCheckDeps,
-  sent: SentRelease['DataChecks'] = [],
+  sent: readonly DataCheck[] = [],
 ): Promise<readonly string[]> {
   const checks = readChecks(caller, sent)
   const { signal } = caller
@@ -57,15 +54,11 @@ export async function runDataChecks(
 }
 
 /** A deployer learns nothing about a folder or a volume that it may not mount. Its services cannot have left data there either. */
-function readChecks({ user }: Caller, sent: NonNullable<SentRelease['DataChecks']>): readonly DataCheck[] {
-  if (sent.length > MAX_CHECKS) throw badRelease('DataChecks', `may have ${MAX_CHECKS} entries`)
+function readChecks({ user }: Caller, sent: readonly DataCheck[]): readonly DataCheck[] {
   const mayLookAt = (kind: DataCheck['Kind'], name: string): boolean =>
     user === undefined ||
     hasRole(user, 'admin') ||
     grantsOf(user, kind === 'volume' ? 'Volumes' : 'HostFolders').includes(name) ||
     findPrefix(grantsOf(user, 'Stacks'), name) !== undefined
-  return sent.flatMap(({ Kind, Name = '', Place = '' }) => {
-    if (Kind !== 'volume' && Kind !== 'no-files') throw badRelease('DataChecks[].Kind', 'must be volume or no-files')
-    return (Kind === 'volume' || Name.startsWith('/')) && mayLookAt(Kind, Name) ? { Kind, Name, Place } : []
-  })
+  return sent.filter(({ Kind, Name }) => (Kind === 'volume' || Name.startsWith('/')) && mayLookAt(Kind, Name))
 }

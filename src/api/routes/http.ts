@@ -10,21 +10,21 @@ import { hasRole, mayDeploy } from '../../shared/access/index.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
-  HttpEnableRequest,
   HttpImportReply,
-  HttpImportRequest,
   HttpRoute,
   HttpStatus,
   ImportedItem,
   NodeHttpReport,
   NodeRoute,
+  TraceStep,
 } from '../../shared/api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
 import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../shared/problems/index.ts'
+import { ACCESS_LOG_QUERY } from '../../shared/api-types/routes/http.ts'
 import type { ControlClient } from '../control-client.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, readParameters, type Caller, type RouteCall } from '../own-route.ts'
 import { readJson, type RemoteEngine } from './remote-containers.ts'
 
 export interface HttpRouteDeps {
@@ -37,18 +37,17 @@ export interface HttpRouteDeps {
 /** Prefix of the routes between nodes. They are not part of the Engine API. */
 const NODE_PREFIX = '/node'
 const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
-const TAIL_LIMIT = 10_000
 
 export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/http', role: 'admin', handle: (ctx) => status(ctx, deps) },
-    { method: 'POST', path: '/http/enable', role: 'admin', handle: (ctx) => enable(ctx, deps) },
-    { method: 'POST', path: '/http/disable', role: 'admin', handle: (ctx) => disable(ctx, deps) },
-    { method: 'POST', path: '/http/import', role: 'admin', handle: (ctx) => addImports(ctx, deps) },
-    { method: 'GET', path: '/http/import', role: 'admin', handle: (ctx) => listImports(ctx, deps) },
-    { method: 'DELETE', path: '/http/import', role: 'admin', handle: (ctx) => removeImports(ctx, deps) },
-    { method: 'GET', path: '/http/trace', role: 'deployer', handle: (ctx) => trace(ctx, deps) },
-    { method: 'GET', path: '/http/logs/{name}', role: 'admin', handle: (ctx) => logs(ctx, deps) },
+    ownRoute('GET /http', (ctx) => status(ctx, deps)),
+    ownRoute('POST /http/enable', (ctx) => enable(ctx, deps)),
+    ownRoute('POST /http/disable', (ctx) => disable(ctx, deps)),
+    ownRoute('POST /http/import', (ctx) => addImports(ctx, deps)),
+    ownRoute('GET /http/import', (ctx) => listImports(ctx, deps)),
+    ownRoute('DELETE /http/import', (ctx) => removeImports(ctx, deps)),
+    ownRoute('GET /http/trace', (ctx) => trace(ctx, deps)),
+    ownRoute('GET /http/logs/{name}', (ctx) => logs(ctx, deps)),
   ]
 }
 
@@ -65,13 +64,17 @@ export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
       method: 'GET',
       path: `${NODE_PREFIX}/http/logs/{name}`,
       role: 'admin',
-      handle: async (ctx) => ctx.json(200, await ownLogs(ctx, proxy)),
+      async handle(ctx) {
+        const { name = '' } = ctx.params
+        const { tail } = readParameters(ACCESS_LOG_QUERY, ctx.query)
+        ctx.json(200, await proxy.accessLog.tail(name, tail))
+      },
     },
   ]
 }
 
-async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
-  const body: HttpEnableRequest = await readBody(ctx, 'POST /http/enable')
+async function enable(ctx: RouteCall<'POST /http/enable'>, { control }: HttpRouteDeps): Promise<void> {
+  const { body } = ctx
   const request: UpdateHttpRequest = {
     enabled: true,
     httpPort: body.HttpPort,
@@ -91,12 +94,10 @@ async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<vo
     },
   }
   await control.updateHttp(request, ctx.signal)
-  ctx.empty(200)
 }
 
-async function disable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+async function disable(ctx: Caller, { control }: HttpRouteDeps): Promise<void> {
   await control.updateHttp(UpdateHttpRequest.create({ enabled: false }), ctx.signal)
-  ctx.empty(200)
 }
 
 const toItem = ({ name, problem, warnings }: HttpImports_Item): ImportedItem => ({
@@ -105,32 +106,29 @@ const toItem = ({ name, problem, warnings }: HttpImports_Item): ImportedItem => 
   Warnings: warnings,
 })
 
-async function addImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
-  const body: HttpImportRequest = await readBody(ctx, 'POST /http/import')
+async function addImports(ctx: RouteCall<'POST /http/import'>, { control }: HttpRouteDeps): Promise<HttpImportReply> {
+  const { body } = ctx
   const { items, skipped } = await control.importHttp({ values: body.Values ?? {} }, ctx.signal)
-  ctx.json(200, { Items: items.map(toItem), Skipped: skipped } satisfies HttpImportReply)
+  return { Items: items.map(toItem), Skipped: skipped }
 }
 
-async function listImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
-  ctx.json(200, (await control.listHttpImports({}, ctx.signal)).items.map(toItem))
+async function listImports(ctx: Caller, { control }: HttpRouteDeps): Promise<readonly ImportedItem[]> {
+  return (await control.listHttpImports({}, ctx.signal)).items.map(toItem)
 }
 
-async function removeImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
-  const names = ctx.query.all('name')
-  if (names.length === 0) throw badParameter('name', 'the name of an imported item, such as middleware/auth')
-  await control.removeHttpImports({ names }, ctx.signal)
-  ctx.empty(204)
+async function removeImports(ctx: RouteCall<'DELETE /http/import'>, { control }: HttpRouteDeps): Promise<void> {
+  await control.removeHttpImports({ names: ctx.query.name }, ctx.signal)
 }
 
-async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
+async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
   const acme = settings?.acme ?? AcmeSettings.create()
   const { parseReport } = await import('./http-replies.ts')
-  const answers = settings?.enabled === true ? await askNodes(ctx, deps, parseReport) : []
+  const answers = settings?.enabled === true ? await askNodes(ctx, deps, '/http', parseReport) : []
   const reports = answers.flatMap(({ reply }) => reply ?? [])
   const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes))
   const ofNodes = answers.length === 0 ? [] : await listWarnings(ctx, deps, answers)
-  const reply: HttpStatus = {
+  return {
     Enabled: settings?.enabled ?? false,
     HttpPort: settings?.httpPort ?? 0,
     HttpsPort: settings?.httpsPort ?? 0,
@@ -154,12 +152,11 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
     Routes: routes,
     Warnings: [...new Set([...ofNodes, ...warnings])],
   }
-  ctx.json(200, reply)
 }
 
 /** Returns the problems of `essaim status` that concern HTTP, and then what else the proxies say about labels. */
 async function listWarnings(
-  ctx: RouteContext,
+  ctx: Caller,
   { control }: HttpRouteDeps,
   answers: readonly NodeAnswer<NodeHttpReport>[],
 ): Promise<readonly string[]> {
@@ -203,51 +200,42 @@ function mergeRoutes(routes: readonly NodeRoute[]): readonly HttpRoute[] {
 const badParameter = (name: string, allowed: string): Error =>
   invalidArgument('bad-parameter', `invalid value for parameter "${name}": it must be ${allowed}`)
 
-async function trace(ctx: RouteContext, { proxy }: HttpRouteDeps): Promise<void> {
-  const url = URL.parse(ctx.query.text('url') ?? '')
+async function trace(ctx: RouteCall<'GET /http/trace'>, { proxy }: HttpRouteDeps): Promise<readonly TraceStep[]> {
+  const url = URL.parse(ctx.query.url)
   if (url === null || !/^https?:$/.test(url.protocol)) throw badParameter('url', 'a URL with http:// or https://')
-  const method = ctx.query.text('method')?.toUpperCase() ?? 'GET'
+  const method = ctx.query.method.toUpperCase()
   if (!/^(?!CONNECT)[A-Z-]+$/.test(method)) throw badParameter('method', 'an HTTP method such as GET or POST')
-  // An address for documentation (RFC 5737) stands for a visitor from the internet.
-  const client = ctx.query.text('client') ?? '203.0.113.1'
+  const { client } = ctx.query
   if (isIP(client) === 0) throw badParameter('client', 'an IP address')
-  const headers = ctx.query.all('header').map((line): [string, string] => {
+  const headers = ctx.query.header.map((line): [string, string] => {
     const [, name, value = ''] = /^([\w-]+):([ -~]*)$/.exec(line) ?? []
     if (name === undefined) throw badParameter('header', '"Name: value"')
     return [name.toLowerCase(), value.trim()]
   })
   const { user } = ctx
   const shows = (stack: string): boolean => user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)
-  ctx.json(200, await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows }))
+  return await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows })
 }
 
-function tailOf(ctx: RouteContext): number {
-  const tail = ctx.query.integer('tail') ?? 100
-  if (tail < 1 || tail > TAIL_LIMIT) throw badParameter('tail', `from 1 to ${TAIL_LIMIT}`)
-  return tail
-}
-
-const ownLogs = (ctx: RouteContext, proxy: HttpProxy) => proxy.accessLog.tail(ctx.params['name'] ?? '', tailOf(ctx))
-
-async function logs(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
-  const tail = tailOf(ctx)
+async function logs(ctx: RouteCall<'GET /http/logs/{name}'>, deps: HttpRouteDeps): Promise<AccessLogReply> {
+  const { tail } = ctx.query
   const { parseLog } = await import('./http-replies.ts')
-  const answers = await askNodes(ctx, deps, parseLog)
+  const answers = await askNodes(ctx, deps, `/http/logs/${encodeURIComponent(ctx.params.name)}?tail=${tail}`, parseLog)
   const entries = answers.flatMap(({ hostname, reply = [] }) => reply.map((entry) => ({ ...entry, Node: hostname })))
-  const reply: AccessLogReply = {
+  return {
     Entries: entries.sort((a, b) => Date.parse(a.Time) - Date.parse(b.Time)).slice(-tail),
     Warnings: answers.flatMap(({ hostname, error }) => (error ? `${hostname}: ${error.message}` : [])),
   }
-  ctx.json(200, reply)
 }
 
-/** Sends the request to every node. */
+/** Sends a request to every node. */
 function askNodes<T>(
-  ctx: RouteContext,
+  ctx: Caller,
   deps: HttpRouteDeps,
+  target: string,
   parse: (json: unknown) => T,
 ): Promise<readonly NodeAnswer<T>[]> {
-  const path = `${NODE_PREFIX}${ctx.path}?${ctx.query.toString()}`
+  const path = `${NODE_PREFIX}${target}`
   const ask = async (nodeId: string, signal: AbortSignal): Promise<T> => {
     const request = { method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal }
     const reply = await deps.remoteEngine(nodeId).ask(request)

@@ -5,6 +5,7 @@ import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
 import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
+import { ownRoute } from '../own-route.ts'
 import { sendStream } from './streamed-answer.ts'
 
 /** The functions of the image service that these routes use. */
@@ -70,13 +71,7 @@ export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
       handle: (ctx) => save(ctx, images, ctx.query.all('names')),
     },
     { method: 'POST', path: '/images/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, deps) },
-    {
-      method: 'POST',
-      path: '/images/check',
-      role: 'admin',
-      long: true,
-      handle: async (ctx) => ctx.json(200, await images.check(ctx.signal)),
-    },
+    ownRoute('POST /images/check', ({ signal }) => images.check(signal)),
     {
       method: 'GET',
       path: '/images/{name...}/get',

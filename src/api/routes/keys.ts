@@ -1,21 +1,21 @@
 /** The routes for the keys and passkeys of users, which Docker does not have. The leader checks whose they are. */
 import { hash, X509Certificate } from 'node:crypto'
 import { hasRole, listCredentials, nameOf } from '../../shared/access/index.ts'
-import { KEY_LINK_SCHEME, type KeyLink, type KeyLinkRequest, type KeyRemoval } from '../../shared/api-types/keys.ts'
-import type { OwnKeyRequest, PasskeyRequest, UserKey } from '../../shared/api-types/keys.ts'
+import { KEY_LINK_SCHEME, type KeyLink, type KeyRemoval } from '../../shared/api-types/keys.ts'
+import type { PasskeyRequest, UserKey } from '../../shared/api-types/keys.ts'
 import type { UserCertificateReply } from '../../shared/api-types/users.ts'
 import { createCode, hashSecret } from '../../shared/base/bearer-tokens.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { callerOf, formatAddress, readAccess, readLinkUser, readRemoval, sendCertificate } from './users.ts'
 import type { UserRouteDeps } from './users.ts'
 
 export interface KeyRouteDeps extends UserRouteDeps {
   /** Loads the code for WebAuthn at the first call. */
   passkeys(): Promise<{
-    offer(ctx: RouteContext): Promise<object>
-    add(ctx: RouteContext, request: PasskeyRequest): Promise<void>
+    offer(ctx: Caller): Promise<object>
+    add(ctx: Caller, request: PasskeyRequest): Promise<void>
   }>
 }
 
@@ -23,27 +23,19 @@ export interface KeyRouteDeps extends UserRouteDeps {
 export const LOGIN_PATH = '/keys/create'
 
 export function keyRoutes(deps: KeyRouteDeps): readonly ApiRoute[] {
-  const route = (
-    method: ApiRoute['method'],
-    path: string,
-    answer: (ctx: RouteContext) => Promise<unknown>,
-  ): ApiRoute => ({
-    role: 'viewer',
-    method,
-    path,
-    async handle(ctx) {
-      ctx.json(200, await answer(ctx))
-    },
-  })
   return [
-    route('GET', '/keys', (ctx) => list(ctx, deps)),
-    route('POST', '/users/links', (ctx) => createLink(ctx, deps)),
-    route('POST', LOGIN_PATH, (ctx) => certify(ctx, deps)),
-    route('POST', '/keys/renew', (ctx) => certify(ctx, deps)),
-    route('DELETE', '/keys/{id}', (ctx) => remove(ctx, deps)),
-    route('POST', '/keys/passkeys/options', async (ctx) => (await deps.passkeys()).offer(ctx)),
-    route('POST', '/keys/passkeys/create', async (ctx) => {
-      await (await deps.passkeys()).add(ctx, await readBody(ctx, 'POST /keys/passkeys/create'))
+    ownRoute('GET /keys', (ctx) => list(ctx, deps)),
+    ownRoute('POST /users/links', (ctx) => createLink(ctx, deps)),
+    ownRoute('POST /keys/create', (ctx) => certify(ctx, deps)),
+    ownRoute('POST /keys/renew', (ctx) => certify(ctx, deps)),
+    ownRoute('DELETE /keys/{id}', (ctx) => remove(ctx, deps)),
+    ownRoute('POST /keys/passkeys/options', async (ctx) => {
+      const passkeys = await deps.passkeys()
+      return { ...(await passkeys.offer(ctx)) }
+    }),
+    ownRoute('POST /keys/passkeys/create', async (ctx) => {
+      const passkeys = await deps.passkeys()
+      await passkeys.add(ctx, ctx.body)
       await deps.settle()
       return {}
     }),
@@ -52,7 +44,7 @@ export function keyRoutes(deps: KeyRouteDeps): readonly ApiRoute[] {
 
 const toTime = (ms: number): string => new Date(ms).toISOString()
 
-async function list(ctx: RouteContext, deps: KeyRouteDeps): Promise<readonly UserKey[]> {
+async function list(ctx: Caller, deps: KeyRouteDeps): Promise<readonly UserKey[]> {
   const { user: caller } = ctx
   const { users } = await readAccess(ctx, deps)
   const shown = users.filter(({ id }) => caller === undefined || hasRole(caller, 'admin') || id === caller.id)
@@ -73,8 +65,8 @@ async function list(ctx: RouteContext, deps: KeyRouteDeps): Promise<readonly Use
   })
 }
 
-async function createLink(ctx: RouteContext, deps: KeyRouteDeps): Promise<KeyLink> {
-  const body: KeyLinkRequest = await readBody(ctx, 'POST /users/links')
+async function createLink(ctx: RouteCall<'POST /users/links'>, deps: KeyRouteDeps): Promise<KeyLink> {
+  const { body } = ctx
   const User = readLinkUser(ctx, body.User)
   const code = createCode()
   const key = { validMs: (body.ValidSeconds ?? 0) * 1_000, renewableMs: (body.RenewableSeconds ?? 0) * 1_000 }
@@ -87,19 +79,18 @@ async function createLink(ctx: RouteContext, deps: KeyRouteDeps): Promise<KeyLin
   return { User, Link, Expires: toTime(notAfterMs), LastDate: toTime(credential?.lastDateMs ?? 0) }
 }
 
-async function certify(ctx: RouteContext, deps: KeyRouteDeps): Promise<UserCertificateReply> {
-  const isLogin = ctx.path === LOGIN_PATH
-  const { PublicKey = '', Name }: OwnKeyRequest = await readBody(
-    ctx,
-    isLogin ? 'POST /keys/create' : 'POST /keys/renew',
-  )
+async function certify(
+  ctx: RouteCall<'POST /keys/create' | 'POST /keys/renew'>,
+  deps: KeyRouteDeps,
+): Promise<UserCertificateReply> {
+  const { PublicKey = '', Name } = ctx.body
   if (ctx.user === undefined)
     throw failedPrecondition('no-key', 'the local socket has no key; use the context of a user')
   const request = { publicKeyPem: PublicKey, name: Name, user: '', validMs: 0, keepOld: false }
   return sendCertificate(ctx, deps, request)
 }
 
-async function remove(ctx: RouteContext, deps: KeyRouteDeps): Promise<KeyRemoval> {
+async function remove(ctx: RouteCall<'DELETE /keys/{id}'>, deps: KeyRouteDeps): Promise<KeyRemoval> {
   const { descriptions } = await deps.control.removeCredential(readRemoval(ctx), ctx.signal)
   await deps.settle()
   return { Removed: descriptions }

@@ -2,9 +2,7 @@
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import type { Readable } from 'node:stream'
-import { pipeline } from 'node:stream/promises'
 import { Maintenance, NodeAvailability, NodeState, type Node, type Upgrade } from '../../../proto/gen/objects.ts'
-import type { SwarmSpec } from '../../shared/api-types/cluster.ts'
 import {
   isOpen,
   PACKAGE_VERSION,
@@ -25,8 +23,8 @@ import type { Peers } from '../../shared/peer/index.ts'
 import { describeMaintenance } from '../../shared/problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { toRepository } from '../convert/swarm.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 
 export interface MaintenanceRouteDeps {
   readonly control: ControlClient
@@ -38,21 +36,6 @@ export interface MaintenanceRouteDeps {
   tryPort(host: string, port: number, protocol: string): Promise<boolean>
 }
 
-interface UpgradeRequest extends Pick<SwarmSpec, 'Repository'> {
-  readonly Files?: readonly Partial<PackageFile>[]
-  readonly Version?: string
-  readonly Trial?: boolean
-  readonly Timeout?: number
-}
-
-interface RebootRequest {
-  readonly Nodes?: readonly string[]
-  readonly All?: boolean
-  readonly IfNeeded?: boolean
-  readonly DryRun?: boolean
-  readonly Timeout?: number
-}
-
 const DEFAULT_TIMEOUT_MS = 5 * 60_000
 const MIN_TIMEOUT_MS = 30_000
 const MAX_TIMEOUT_MS = 24 * 3_600_000
@@ -62,46 +45,30 @@ const MAX_PROBED_PORTS = 16
 const DEBIAN_ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
 export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute[] {
-  const admin = (
-    method: ApiRoute['method'],
-    path: string,
-    answer: (ctx: RouteContext, deps: MaintenanceRouteDeps) => Promise<unknown>,
-  ): ApiRoute => ({
-    method,
-    path,
-    role: 'admin',
-    handle: async (ctx) => ctx.json(200, await answer(ctx, deps)),
-  })
-  const change = (action: string): ApiRoute =>
-    admin('POST', `/swarm/maintenance/${action}`, async ({ signal }) => {
+  const change = (action: 'finish' | 'undo' | 'cancel'): ApiRoute =>
+    ownRoute(`POST /swarm/maintenance/${action}`, async ({ signal }) => {
       const record = await deps.control.changeMaintenance({ action }, signal)
       deps.wake()
       return toStatus(record)
     })
   return [
-    admin('GET', '/swarm/maintenance', inspect),
-    ...['finish', 'undo', 'cancel'].map(change),
-    admin('POST', '/swarm/upgrade', upgrade),
-    admin('POST', '/swarm/reboot', reboot),
-    admin('POST', '/swarm/probe', probe),
-    { ...admin('POST', '/swarm/packages', upload), long: true },
-    {
-      method: 'GET',
-      path: '/swarm/packages/{architecture}',
-      role: 'admin',
-      long: true,
-      handle: (ctx) => download(ctx, deps),
-    },
+    ownRoute('GET /swarm/maintenance', (ctx) => inspect(ctx, deps)),
+    ...(['finish', 'undo', 'cancel'] as const).map(change),
+    ownRoute('POST /swarm/upgrade', (ctx) => upgrade(ctx, deps)),
+    ownRoute('POST /swarm/reboot', (ctx) => reboot(ctx, deps)),
+    ownRoute('POST /swarm/probe', (ctx) => probe(ctx, deps)),
+    ownRoute('POST /swarm/packages', (ctx) => upload(ctx, deps)),
+    ownRoute('GET /swarm/packages/{architecture}', (ctx) => download(ctx, deps)),
   ]
 }
 
 const nameOf = (node: Node): string => toPlainText(node.description?.hostname ?? node.id).slice(0, 64)
 const architectureOf = (node: Node): string =>
   DEBIAN_ARCHITECTURES[node.description?.platform?.architecture ?? ''] ?? ''
-const readCluster = (ctx: RouteContext, { control }: MaintenanceRouteDeps) =>
+const readCluster = (ctx: Caller, { control }: MaintenanceRouteDeps) =>
   control.getCluster({ reference: '' }, ctx.signal)
 
-async function listNodes(ctx: RouteContext, { control }: MaintenanceRouteDeps): Promise<readonly Node[]> {
+async function listNodes(ctx: Caller, { control }: MaintenanceRouteDeps): Promise<readonly Node[]> {
   const { nodes } = await control.listNodes({ filters: {} }, ctx.signal)
   return nodes.toSorted((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', { numeric: true }))
 }
@@ -121,7 +88,7 @@ function toStatus(record: Maintenance): MaintenanceStatus {
   }
 }
 
-async function inspect(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
+async function inspect(ctx: Caller, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
   const { maintenance } = await readCluster(ctx, deps)
   if (maintenance === undefined) throw notFound('no-maintenance', 'the cluster has had no upgrade or reboot')
   return toStatus(maintenance)
@@ -135,12 +102,7 @@ function parseTimeout(ns = 0): number {
 }
 
 /** Returns the nodes as members, with their reports. @throws failed-precondition `nodes-unfit`, which names them all */
-async function enlist(
-  ctx: RouteContext,
-  { peers }: MaintenanceRouteDeps,
-  nodes: readonly Node[],
-  needsPackage: boolean,
-) {
+async function enlist(ctx: Caller, { peers }: MaintenanceRouteDeps, nodes: readonly Node[], needsPackage: boolean) {
   const request = { id: '0', order: 'report', timeoutMs: 0, bootId: '' } as const
   const ask = async (nodeId: string, signal: AbortSignal) =>
     nodes.some(({ id }) => id === nodeId) ? peers.call(nodeId, 'machine.order', request, { signal }) : undefined
@@ -161,18 +123,14 @@ async function enlist(
   })
 }
 
-async function start(
-  ctx: RouteContext,
-  deps: MaintenanceRouteDeps,
-  wanted: Partial<Maintenance>,
-): Promise<Maintenance> {
+async function start(ctx: Caller, deps: MaintenanceRouteDeps, wanted: Partial<Maintenance>): Promise<Maintenance> {
   const record = await deps.control.startMaintenance(Maintenance.fromPartial(wanted), ctx.signal)
   deps.wake()
   return record
 }
 
-async function upgrade(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
-  const body: UpgradeRequest = await readBody(ctx, 'POST /swarm/upgrade')
+async function upgrade(ctx: RouteCall<'POST /swarm/upgrade'>, deps: MaintenanceRouteDeps): Promise<MaintenanceStatus> {
+  const { body } = ctx
   const timeoutMs = parseTimeout(body.Timeout)
   const nodes = await listNodes(ctx, deps)
   const { Files = [], Version: version = '' } = body
@@ -195,24 +153,15 @@ async function upgrade(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<M
   )
 }
 
-function toFile(
-  { Architecture = '', Digest = '', NodeID = '' }: Partial<PackageFile>,
-  nodes: readonly Node[],
-): Upgrade['files'][number] {
+function toFile({ Architecture, Digest, NodeID }: PackageFile, nodes: readonly Node[]): Upgrade['files'][number] {
   if (!/^[a-f\d]{64}$/.test(Digest) || !nodes.some(({ id }) => id === NodeID))
     throw invalidArgument('bad-package', 'Files must be answers of POST /swarm/packages')
   return { architecture: Architecture, digest: Digest, nodeId: NodeID }
 }
 
-async function reboot(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<RebootReply> {
+async function reboot(ctx: RouteCall<'POST /swarm/reboot'>, deps: MaintenanceRouteDeps): Promise<RebootReply> {
   const { control } = deps
-  const {
-    Nodes = [],
-    All = false,
-    IfNeeded,
-    DryRun,
-    Timeout,
-  }: RebootRequest = await readBody(ctx, 'POST /swarm/reboot')
+  const { Nodes = [], All = false, IfNeeded, DryRun, Timeout } = ctx.body
   if (All === Nodes.length > 0) throw invalidArgument('bad-parameter', 'name the nodes to reboot, or give --all')
   const timeoutMs = parseTimeout(Timeout)
   await requireIdle(ctx, deps)
@@ -236,39 +185,33 @@ async function reboot(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<Re
   }
 }
 
-async function requireIdle(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<void> {
+async function requireIdle(ctx: Caller, deps: MaintenanceRouteDeps): Promise<void> {
   const { maintenance } = await readCluster(ctx, deps)
   if (maintenance && isOpen(maintenance.state))
     throw conflict('maintenance-open', `wait until this has ended. ${describeMaintenance(maintenance)}`)
 }
 
-async function upload(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<PackageFile> {
+async function upload(ctx: RouteCall<'POST /swarm/packages'>, deps: MaintenanceRouteDeps): Promise<PackageFile> {
   await requireIdle(ctx, deps)
-  const { architecture, digest } = await deps.receive(ctx.bodyStream)
+  const { architecture, digest } = await deps.receive(ctx.body)
   return { Architecture: architecture, Digest: digest, NodeID: deps.nodeId() }
 }
 
 /** Takes the package only from a manager. That of a hostile worker would make it root on the new machine. */
-async function download(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<void> {
-  const { architecture = '' } = ctx.params
+async function download(
+  ctx: RouteCall<'GET /swarm/packages/{architecture}'>,
+  deps: MaintenanceRouteDeps,
+): Promise<Readable> {
+  const { architecture } = ctx.params
   const manager = (await listNodes(ctx, deps)).find(
     (node) => node.manager && node.status?.state === NodeState.READY && architectureOf(node) === architecture,
   )
   if (manager === undefined) throw notFound('no-package', `no manager has the architecture ${architecture}`)
-  const source = await deps.peers.stream(
-    manager.id,
-    'machine.package',
-    {},
-    { signal: ctx.signal, timeoutMs: PACK_TIMEOUT_MS },
-  )
-  await pipeline(source, ctx.stream(200, 'application/vnd.debian.binary-package')).finally(() => source.destroy())
+  return await deps.peers.stream(manager.id, 'machine.package', {}, { signal: ctx.signal, timeoutMs: PACK_TIMEOUT_MS })
 }
 
-async function probe(ctx: RouteContext, deps: MaintenanceRouteDeps): Promise<ProbeReply> {
-  const { Address = '', Ports = [] }: { Address?: string; Ports?: readonly string[] } = await readBody(
-    ctx,
-    'POST /swarm/probe',
-  )
+async function probe(ctx: RouteCall<'POST /swarm/probe'>, deps: MaintenanceRouteDeps): Promise<ProbeReply> {
+  const { Address, Ports } = ctx.body
   const isPort = (text: string): boolean => /^[1-9]\d*\/(tcp|udp)$/.test(text) && parseInt(text, 10) < 65_536
   if (isIP(Address) === 0 || Ports.length > MAX_PROBED_PORTS || !Ports.every(isPort))
     throw invalidArgument('bad-parameter', `give an IP address, and up to ${MAX_PROBED_PORTS} ports such as 2377/tcp`)

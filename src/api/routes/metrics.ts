@@ -1,7 +1,12 @@
-/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. src/shared/api-types/metrics.ts has the API. */
+/** Answers the routes `/metrics` on a manager, by asking the nodes. Loaded on demand. */
 import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
 import { maySee, visibleStacks } from '../../shared/access/index.ts'
-import { METRIC_NAMES, SERIES_KINDS, type MetricsHistory } from '../../shared/api-types/metrics.ts'
+import {
+  METRIC_NAMES,
+  type MetricsHistory,
+  type CurrentUsage,
+  type SeriesParameters,
+} from '../../shared/api-types/metrics.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -12,7 +17,7 @@ import { combineSeries, countPoints, MAX_VALUES, planRange } from '../../monitor
 import type { SeriesQuery, TimeRange } from '../../monitoring/history/metrics/tiers.ts'
 import { toShareMs, type NodeAnswer, type Peers } from '../../shared/peer/index.ts'
 import { allowStaleReads, type ControlClient } from '../control-client.ts'
-import type { Query, RouteContext } from '../route.ts'
+import type { RouteCall } from '../own-route.ts'
 
 const loadPrometheus = () => import('../../monitoring/history/metrics/prometheus.ts')
 
@@ -28,8 +33,6 @@ export interface MetricsRouteDeps {
 const ASK_TIMEOUT_MS = 5_000
 /** All clients share one round of questions for this long. In a large cluster, people share it longer. */
 const SHARE_MS = 2_000
-const MAX_POINTS = 2_000
-const DEFAULT_POINTS = 360
 
 export class ClusterMetrics {
   readonly #deps: MetricsRouteDeps
@@ -39,13 +42,8 @@ export class ClusterMetrics {
     this.#deps = deps
   }
 
-  async current(ctx: RouteContext): Promise<void> {
-    ctx.json(200, toCurrentUsage(await this.#view(ctx.user, 'latest'), ctx.query.flag('tasks')))
-  }
-
-  async scrape(ctx: RouteContext): Promise<void> {
-    const text = await this.prometheus(ctx.user)
-    ctx.stream(200, (await loadPrometheus()).PROMETHEUS_TYPE).end(text)
+  async current({ user, query }: RouteCall<'GET /metrics/current'>): Promise<CurrentUsage> {
+    return toCurrentUsage(await this.#view(user, 'latest'), query.tasks)
   }
 
   async prometheus(user: StoredUser | undefined): Promise<string> {
@@ -60,15 +58,12 @@ export class ClusterMetrics {
     })
   }
 
-  async series(ctx: RouteContext): Promise<void> {
+  async series(ctx: RouteCall<'GET /metrics/series'>): Promise<MetricsHistory> {
     const { clock, control, peers, recorder } = this.#deps
-    const metrics = ctx.query
-      .text('metrics')
-      ?.split(',')
-      .map((name) => parseChoice('metrics', name, METRIC_NAMES))
+    const metrics = ctx.query.metrics?.split(',').map((name) => parseChoice('metrics', name, METRIC_NAMES))
     const range = parseRange(ctx.query, clock.wallMs())
     const { query, isUnknown } = await this.#parseQuery(ctx, range)
-    const reference = ctx.query.text('node')
+    const reference = ctx.query.node
     const only = reference ? (await control.getNode({ reference }, ctx.signal)).id : undefined
     const answers = await peers.askEach(
       async (nodeId, signal) =>
@@ -85,17 +80,17 @@ export class ClusterMetrics {
     if (isUnknown && series.length === 0)
       throw notFound('service-not-found', `service ${query.service ?? ''} not found`)
     const axis = { StartMs: range.startMs, StepMs: range.stepMs, Points: countPoints(range) }
-    ctx.json(200, { ...axis, Series: series, Warnings: toWarnings(chosen) } satisfies MetricsHistory)
+    return { ...axis, Series: series, Warnings: toWarnings(chosen) }
   }
 
   /** A service that does not exist, or that the user may not see, is looked up by name among the removed ones. */
   async #parseQuery(
-    { query, user, signal }: RouteContext,
+    { query, user, signal }: RouteCall<'GET /metrics/series'>,
     range: TimeRange,
   ): Promise<{ query: SeriesQuery; isUnknown: boolean }> {
-    const by = parseChoice('by', query.text('by') ?? 'service', SERIES_KINDS)
-    const reference = query.text('service')
-    const stack = query.text('stack')
+    const { by } = query
+    const reference = query.service
+    const stack = query.stack
     if (by === 'node' && (reference ?? stack) !== undefined)
       throw badParameter('by', 'service, task or route if a service or a stack is given')
     if (by === 'node') return { query: { ...range, by }, isUnknown: false }
@@ -166,16 +161,14 @@ function parseChoice<T extends string>(name: string, text: string, choices: read
   return choice
 }
 
-function parseRange(query: Query, nowMs: number): TimeRange {
-  const parseTime = (name: string, fallback: string): number => {
-    const ms = instantMs(query.text(name) ?? fallback, nowMs)
+function parseRange(query: SeriesParameters, nowMs: number): TimeRange {
+  const parseTime = (name: 'since' | 'until', fallback: string): number => {
+    const ms = instantMs(query[name] ?? fallback, nowMs)
     if (ms === undefined) throw badParameter(name, 'a duration such as 24h, a time in RFC 3339, or Unix seconds')
     return ms
   }
   const sinceMs = parseTime('since', '1h')
   const untilMs = parseTime('until', '0s')
   if (sinceMs >= untilMs) throw badParameter('since', 'before "until"')
-  const points = query.integer('points') ?? DEFAULT_POINTS
-  if (points < 1 || points > MAX_POINTS) throw badParameter('points', `from 1 to ${MAX_POINTS}`)
-  return planRange({ sinceMs, untilMs, points }, nowMs)
+  return planRange({ sinceMs, untilMs, points: query.points }, nowMs)
 }

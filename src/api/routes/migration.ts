@@ -4,6 +4,7 @@
  */
 import { runProgram } from '../../shared/base/program.ts'
 import type { ApiRoute } from '../route.ts'
+import { ownRoute } from '../own-route.ts'
 
 const PROGRAMS = 'bash cat chroot comm cut date du find rsync sed sleep sort stat sync touch xargs'.split(' ')
 /** ldd prints the path of each program, and those of its libraries. */
@@ -12,14 +13,9 @@ const PACK = `files=$(for name; do type -P "$name" || { echo "$name is not insta
     tar --create --dereference --hard-dereference --no-recursion --files-from - /tmp | gzip -1 | base64`
 const TIMEOUT_MS = 120_000
 
-export const migrationRoute: ApiRoute = {
-  method: 'GET',
-  path: '/migration/programs',
-  role: 'admin',
-  async handle(ctx) {
-    const env = { PATH: '/usr/sbin:/usr/bin:/sbin:/bin' }
-    const args = ['-eo', 'pipefail', '-c', PACK, 'bash', ...PROGRAMS]
-    const { stdout } = await runProgram('bash', args, { env, timeoutMs: TIMEOUT_MS, signal: ctx.signal })
-    ctx.stream(200, 'application/gzip').end(Buffer.from(stdout, 'base64'))
-  },
-}
+export const migrationRoute: ApiRoute = ownRoute('GET /migration/programs', async (ctx) => {
+  const env = { PATH: '/usr/sbin:/usr/bin:/sbin:/bin' }
+  const args = ['-eo', 'pipefail', '-c', PACK, 'bash', ...PROGRAMS]
+  const { stdout } = await runProgram('bash', args, { env, timeoutMs: TIMEOUT_MS, signal: ctx.signal })
+  return Buffer.from(stdout, 'base64')
+})

@@ -3,10 +3,10 @@ import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } f
 import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { NodeForecast } from '../../shared/api-types/forecast.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
 import { apiNode, toNodeSpec } from '../convert/nodes.ts'
 import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
+import { ownRoute, type RouteCall } from '../own-route.ts'
 import { listRequest, parseVersion } from './cluster-requests.ts'
 
 const FILTERS = ['id', 'label', 'engine.label', 'membership', 'name', 'node.label', 'role']
@@ -35,7 +35,7 @@ export function nodeRoutes(deps: NodeRouteDeps): readonly ApiRoute[] {
         ctx.json(200, apiNode(await deps.control.getNode({ reference: ctx.params['id'] ?? '' }, ctx.signal))),
     },
     { method: 'POST', path: '/nodes/{id}/update', role: 'admin', handle: (ctx) => update(ctx, deps) },
-    { method: 'GET', path: '/nodes/{id}/forecast', role: 'admin', handle: (ctx) => forecast(ctx, deps) },
+    ownRoute('GET /nodes/{id}/forecast', (ctx) => forecast(ctx, deps)),
     { method: 'DELETE', path: '/nodes/{id}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
   ]
 }
@@ -59,11 +59,9 @@ async function remove(ctx: RouteContext, { control }: NodeRouteDeps): Promise<vo
 }
 
 /** Essaim only. It is for admins, because the answer names the services of all stacks. */
-async function forecast(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
-  const event = ctx.query.text('event')
-  if (event !== 'drain' && event !== 'failure')
-    throw invalidArgument('bad-parameter', 'the parameter event must be drain or failure')
-  const { id: nodeId } = await control.getNode({ reference: ctx.params['id'] ?? '' }, ctx.signal)
+async function forecast(ctx: RouteCall<'GET /nodes/{id}/forecast'>, { control }: NodeRouteDeps): Promise<NodeForecast> {
+  const { event } = ctx.query
+  const { id: nodeId } = await control.getNode({ reference: ctx.params.id }, ctx.signal)
   const managers = (await control.listNodes({ filters: {} }, ctx.signal)).nodes.filter(({ manager }) => manager)
   const others = managers
     .map(apiNode)
@@ -71,7 +69,7 @@ async function forecast(ctx: RouteContext, { control }: NodeRouteDeps): Promise<
   const fails = event === 'failure'
   const keepsMajority = others.length * 2 > managers.length
   const { tasks, volumes } = await control.forecastNode({ nodeId, fails, keepsMajority }, ctx.signal)
-  const answer: NodeForecast = {
+  return {
     KeepsMajority: keepsMajority,
     Tasks: tasks.map(({ name, serviceName, hostname, reason, ends }) => ({
       Name: name,
@@ -88,5 +86,4 @@ async function forecast(ctx: RouteContext, { control }: NodeRouteDeps): Promise<
       Reason: reason,
     })),
   }
-  ctx.json(200, answer)
 }

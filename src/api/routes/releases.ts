@@ -1,4 +1,4 @@
-/** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/releases.ts`. */
+/** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/routes/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
 import {
   WantedStack,
@@ -8,14 +8,14 @@ import {
 } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
 import { isPlaceholder } from '../../shared/base/built-images.ts'
-import type { Release, ReleaseContent, StackSpecs } from '../../shared/api-types/releases.ts'
+import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
-import { badRelease, wantedStackFromJson, type SentRelease } from '../convert/releases.ts'
-import { readBody } from '../fields/index.ts'
+import { badRelease, wantedStackFromJson } from '../convert/releases.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
@@ -38,43 +38,26 @@ const FIND_TIMEOUT_MS = 5_000
 
 export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   const { control } = deps
-  const route = (
-    method: ApiRoute['method'],
-    path: string,
-    role: ApiRoute['role'],
-    call: (ctx: RouteContext) => Promise<ReleaseReply>,
-  ): ApiRoute => ({
-    method,
-    path: `/stacks/{name}/${path}`,
-    role,
-    handle: async (ctx) =>
-      ctx.json(method === 'POST' && path === 'releases' ? 201 : 200, JSON.parse((await call(ctx)).json)),
-  })
   return [
-    {
-      method: 'GET',
-      path: '/stacks',
-      role: 'viewer',
-      handle: async (ctx) =>
-        ctx.json(200, JSON.parse((await control.listReleases(readSelector(ctx), ctx.signal)).json)),
-    },
-    {
-      method: 'GET',
-      path: '/stacks/{name}',
-      role: 'deployer',
-      handle: async (ctx) => ctx.json(200, await readSpecs(deps, readSelector(ctx), ctx.signal)),
-    },
-    route('POST', 'plan', 'deployer', async (ctx) => control.planRelease(await readRequest(ctx, deps), ctx.signal)),
-    route('POST', 'releases', 'deployer', async (ctx) =>
-      control.createRelease(await readRequest(ctx, deps), ctx.signal),
+    ownRoute('GET /stacks', (ctx) => readReply(control.listReleases(toSelector(ctx, {}), ctx.signal))),
+    ownRoute('GET /stacks/{name}', (ctx) => readSpecs(deps, toSelector(ctx, ctx.params), ctx.signal)),
+    ownRoute('POST /stacks/{name}/plan', async (ctx) =>
+      readReply(control.planRelease(await readRequest(ctx, deps), ctx.signal)),
     ),
-    route('GET', 'releases', 'viewer', (ctx) => control.listReleases(readSelector(ctx), ctx.signal)),
-    route('GET', 'releases/{number}', 'viewer', (ctx) => control.getRelease(readSelector(ctx), ctx.signal)),
-    route('GET', 'releases/{number}/content', 'deployer', (ctx) =>
-      control.getReleaseContent(readSelector(ctx), ctx.signal),
+    ownRoute('POST /stacks/{name}/releases', async (ctx) =>
+      readReply(control.createRelease(await readRequest(ctx, deps), ctx.signal)),
     ),
-    route('POST', 'releases/{number}/cancel', 'deployer', (ctx) =>
-      control.cancelRelease(readSelector(ctx), ctx.signal),
+    ownRoute('GET /stacks/{name}/releases', (ctx) =>
+      readReply(control.listReleases(toSelector(ctx, ctx.params), ctx.signal)),
+    ),
+    ownRoute('GET /stacks/{name}/releases/{number}', (ctx) =>
+      readReply(control.getRelease(toSelector(ctx, ctx.params), ctx.signal)),
+    ),
+    ownRoute('GET /stacks/{name}/releases/{number}/content', (ctx) =>
+      readReply(control.getReleaseContent(toSelector(ctx, ctx.params), ctx.signal)),
+    ),
+    ownRoute('POST /stacks/{name}/releases/{number}/cancel', (ctx) =>
+      readReply(control.cancelRelease(toSelector(ctx, ctx.params), ctx.signal)),
     ),
   ]
 }
@@ -104,11 +87,14 @@ export async function readSpecs(
   }
 }
 
-function readSelector({ params, user }: RouteContext): ReleaseSelector {
-  const { name: stack = '', number = '0' } = params
-  if (!/^\d{1,15}$/.test(number))
-    throw invalidArgument('bad-parameter', `invalid release "${number}": a number is expected`)
-  return { stack, number: Number(number), user: user ? nameOf(user) : '' }
+/** Returns the JSON that the leader has written for a route. */
+export async function readReply<Reply>(call: Promise<ReleaseReply>): Promise<Reply> {
+  const { json } = await call
+  return JSON.parse(json) as Reply
+}
+
+function toSelector({ user }: Caller, { name = '', number = 0 }): ReleaseSelector {
+  return { stack: name, number, user: user ? nameOf(user) : '' }
 }
 
 /** @throws invalid-argument `stack-name` */
@@ -117,10 +103,13 @@ export function checkStackName(stack: string): void {
     throw invalidArgument('stack-name', `invalid stack name: "${stack}"; use up to 61 letters, digits, "-" and "_"`)
 }
 
-async function readRequest(ctx: RouteContext, deps: ReleaseRouteDeps): Promise<ReleaseRequest> {
-  const { stack } = readSelector(ctx)
+async function readRequest(
+  ctx: RouteCall<'POST /stacks/{name}/releases'>,
+  deps: ReleaseRouteDeps,
+): Promise<ReleaseRequest> {
+  const stack = ctx.params.name
   checkStackName(stack)
-  return await toReleaseRequest(ctx, deps, stack, await readBody(ctx, 'POST /stacks/{name}/releases'))
+  return await toReleaseRequest(ctx, deps, stack, ctx.body)
 }
 
 /** Checks a request whose fields have their types, and pins its images with the caller's rights. */
@@ -163,8 +152,8 @@ function sumLengths(value: unknown): number {
 
 async function readNetworks(ctx: ReleaseCaller, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {
   const specs: NetworkSpec[] = []
-  for (const { Name = '', External, Request } of Networks) {
-    if (External !== true)
+  for (const { Name, External, Request } of Networks) {
+    if (!External)
       specs.push(
         await readSharedNetwork({ ...Request, Name }, ctx.version, deps.networks).catch(rethrowFor(`network ${Name}`)),
       )
@@ -190,8 +179,6 @@ async function pinAll(
   wanted: WantedStack & { readonly resolve: string },
 ) {
   const { resolve } = wanted
-  if (!['always', 'changed', 'never'].includes(resolve))
-    throw badRelease('ResolveImage', 'must be always, changed or never')
   const existing = (
     await deps.control.listServices({ filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }, ctx.signal)
   ).services

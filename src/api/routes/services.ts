@@ -7,8 +7,10 @@ import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { withDefaults } from '../../shared/service-spec/defaults.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../shared/api-types/swarm.ts'
+import type { ServiceVersion } from '../../shared/api-types/history.ts'
 import { serviceSpecFromJson, serviceToJson } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
+import { ownRoute, type RouteCall } from '../own-route.ts'
 import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 import type { PinnedSpec, PinRequest } from './image-pinning.ts'
@@ -31,8 +33,8 @@ export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
     { method: 'POST', path: '/services/create', role: 'deployer', handle: (ctx) => create(ctx, deps) },
     { method: 'GET', path: '/services/{id}', role: 'viewer', handle: (ctx) => inspect(ctx, deps) },
     { method: 'POST', path: '/services/{id}/update', role: 'deployer', handle: (ctx) => update(ctx, deps) },
-    { method: 'POST', path: '/services/{id}/webhook', role: 'deployer', handle: (ctx) => webhook(ctx, deps) },
-    { method: 'GET', path: '/services/{id}/versions', role: 'viewer', handle: (ctx) => versions(ctx, deps) },
+    ownRoute('POST /services/{id}/webhook', (ctx) => webhook(ctx, deps)),
+    ownRoute('GET /services/{id}/versions', (ctx) => versions(ctx, deps)),
     { method: 'DELETE', path: '/services/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
     {
       method: 'GET',
@@ -109,16 +111,21 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
 }
 
 /** Essaim only: see `api-types/history.ts`. */
-async function versions(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
-  const { json } = await control.listServiceVersions({ reference: ctx.params['id'] ?? '' }, ctx.signal)
-  ctx.json(200, JSON.parse(json))
+async function versions(
+  ctx: RouteCall<'GET /services/{id}/versions'>,
+  { control }: ServiceRouteDeps,
+): Promise<readonly ServiceVersion[]> {
+  const { json } = await control.listServiceVersions({ reference: ctx.params.id }, ctx.signal)
+  return JSON.parse(json) as readonly ServiceVersion[]
 }
 
-/** Essaim only: returns the path at which the HTTP proxy of every node starts an image update of the service. */
-async function webhook(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
-  const request = { reference: ctx.params['id'] ?? '', rotate: ctx.query.flag('rotate') }
+async function webhook(
+  ctx: RouteCall<'POST /services/{id}/webhook'>,
+  { control }: ServiceRouteDeps,
+): Promise<{ Path: string }> {
+  const request = { reference: ctx.params.id, rotate: ctx.query.rotate }
   const { serviceId, token } = await control.issueWebhook(request, ctx.signal)
-  ctx.json(200, { Path: `${WEBHOOK_PATH}${serviceId}/${token}` })
+  return { Path: `${WEBHOOK_PATH}${serviceId}/${token}` }
 }
 
 async function remove(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {

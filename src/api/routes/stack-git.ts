@@ -1,34 +1,20 @@
-/** The routes `/stacks/{name}/git` (Essaim only): see `api-types/git.ts`. */
-import { parseUpdate } from '../../shared/api-types/git-update.ts'
+/** The routes `/stacks/{name}/git` (Essaim only): see `api-types/routes/git.ts`. */
 import type { ControlClient } from '../control-client.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
-import { requiredBody } from './cluster-requests.ts'
-import { checkStackName } from './releases.ts'
-
-const PATH = '/stacks/{name}/git'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute } from '../own-route.ts'
+import { checkStackName, readReply } from './releases.ts'
 
 export function stackGitRoutes({ control }: { readonly control: ControlClient }): readonly ApiRoute[] {
-  const call = (ctx: RouteContext, method: 'getStackGit' | 'updateStackGit', json = ''): Promise<void> =>
-    control[method]({ stack: ctx.params['name'] ?? '', json }, ctx.signal).then((reply) =>
-      ctx.json(200, JSON.parse(reply.json)),
-    )
-  const remove = async (ctx: RouteContext): Promise<void> => {
-    await control.removeStackGit({ stack: ctx.params['name'] ?? '', json: '' }, ctx.signal)
-    ctx.empty(204)
-  }
   return [
-    { method: 'GET', path: PATH, role: 'viewer', handle: (ctx) => call(ctx, 'getStackGit') },
-    {
-      method: 'POST',
-      path: PATH,
-      role: 'deployer',
-      handle: async (ctx) => call(ctx, 'updateStackGit', await read(ctx)),
-    },
-    { method: 'DELETE', path: PATH, role: 'deployer', handle: remove },
+    ownRoute('GET /stacks/{name}/git', ({ params, signal }) =>
+      readReply(control.getStackGit({ stack: params.name, json: '' }, signal)),
+    ),
+    ownRoute('POST /stacks/{name}/git', ({ params, body, signal }) => {
+      checkStackName(params.name)
+      return readReply(control.updateStackGit({ stack: params.name, json: JSON.stringify(body) }, signal))
+    }),
+    ownRoute('DELETE /stacks/{name}/git', async ({ params, signal }) => {
+      await control.removeStackGit({ stack: params.name, json: '' }, signal)
+    }),
   ]
-}
-
-async function read(ctx: RouteContext): Promise<string> {
-  checkStackName(ctx.params['name'] ?? '')
-  return JSON.stringify(parseUpdate(JSON.stringify(await requiredBody(ctx))))
 }

@@ -7,8 +7,8 @@ import type { AlertTarget as ApiTarget, ProblemKind } from '../../shared/api-typ
 import { notFound } from '../../shared/base/errors.ts'
 import { toApiProblem } from '../../shared/problems/index.ts'
 import type { ControlClient } from '../control-client.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 
 export interface StatusRouteDeps {
   readonly control: ControlClient
@@ -34,23 +34,23 @@ const SHARED_KINDS: readonly string[] = [
 
 export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/status', role: 'viewer', handle: (ctx) => status(ctx, deps) },
-    { method: 'GET', path: '/alerts', role: 'admin', handle: (ctx) => list(ctx, deps) },
-    { method: 'POST', path: '/alerts/create', role: 'admin', handle: (ctx) => create(ctx, deps) },
-    { method: 'POST', path: '/alerts/{name}/test', role: 'admin', handle: (ctx) => test(ctx, deps) },
-    { method: 'DELETE', path: '/alerts/{name}', role: 'admin', handle: (ctx) => remove(ctx, deps) },
+    ownRoute('GET /status', (ctx) => status(ctx, deps)),
+    ownRoute('GET /alerts', (ctx) => list(ctx, deps)),
+    ownRoute('POST /alerts/create', (ctx) => create(ctx, deps)),
+    ownRoute('POST /alerts/{name}/test', (ctx) => test(ctx, deps)),
+    ownRoute('DELETE /alerts/{name}', (ctx) => remove(ctx, deps)),
   ]
 }
 
-async function status(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
+async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus> {
   const { problems, hasMajority, nodes, stacks, maintenance } = await deps.problems(ctx.signal)
-  ctx.json(200, {
+  return {
     Problems: problems.flatMap((problem) => toVisibleProblem(ctx.user, problem) ?? []).map(toApiProblem),
     HasMajority: hasMajority,
     Nodes: nodes,
     Services: stacks.filter((stack) => maySee(ctx.user, stack)).length,
     ...(maintenance && (ctx.user === undefined || hasRole(ctx.user, 'admin')) && { Maintenance: maintenance }),
-  } satisfies ClusterStatus)
+  }
 }
 
 export function toVisibleProblem(user: StoredUser | undefined, problem: Problem): Problem | undefined {
@@ -72,31 +72,27 @@ function toApiTarget({ name, format, url, recipients }: AlertTarget, error: stri
   return { Name: name, Format: format as AlertFormat, URL: `${protocol}//${host}`, To: recipients, Error: error }
 }
 
-async function list(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
+async function list(ctx: Caller, deps: StatusRouteDeps): Promise<readonly ApiTarget[]> {
   const { targets } = await deps.control.getAlertSettings({}, ctx.signal)
   const alerts = targets.length > 0 ? await deps.alerts() : undefined
-  ctx.json(
-    200,
-    targets.map((target) => toApiTarget(target, alerts?.findError(target) ?? '')),
-  )
+  return targets.map((target) => toApiTarget(target, alerts?.findError(target) ?? ''))
 }
 
-async function create(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
-  const request = await deps.parseTarget(await readBody(ctx, 'POST /alerts/create'))
+async function create(ctx: RouteCall<'POST /alerts/create'>, deps: StatusRouteDeps): Promise<ApiTarget> {
+  const request = await deps.parseTarget(ctx.body)
   const target = await deps.control.addAlertTarget(request, ctx.signal)
   deps.targetsChanged()
-  ctx.json(201, toApiTarget(target, ''))
+  return toApiTarget(target, '')
 }
 
-async function test(ctx: RouteContext, deps: StatusRouteDeps): Promise<void> {
-  const { name = '' } = ctx.params
+async function test(ctx: RouteCall<'POST /alerts/{name}/test'>, deps: StatusRouteDeps): Promise<AlertTestReply> {
+  const { name } = ctx.params
   const target = (await deps.control.getAlertSettings({}, ctx.signal)).targets.find((each) => each.name === name)
   if (target === undefined)
     throw notFound('no-such-alert-target', `alert target ${name} not found; "essaim alert ls" lists them`)
-  ctx.json(200, { Error: await (await deps.alerts()).test(target, ctx.signal) } satisfies AlertTestReply)
+  return { Error: await (await deps.alerts()).test(target, ctx.signal) }
 }
 
-async function remove(ctx: RouteContext, { control }: StatusRouteDeps): Promise<void> {
-  await control.removeAlertTarget({ reference: ctx.params['name'] ?? '', force: false }, ctx.signal)
-  ctx.empty(204)
+async function remove(ctx: RouteCall<'DELETE /alerts/{name}'>, { control }: StatusRouteDeps): Promise<void> {
+  await control.removeAlertTarget({ reference: ctx.params.name, force: false }, ctx.signal)
 }

@@ -3,11 +3,11 @@ import type { VolumeDetails } from '../../../proto/gen/control.ts'
 import { Volume } from '../../../proto/gen/objects.ts'
 import type { SwarmVolume, VolumeReplication } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { deadlineExceeded, hasCode, invalidArgument } from '../../shared/base/errors.ts'
-import { createShape, isFlag, isText, mapOf } from '../../shared/base/json-shape.ts'
+import { deadlineExceeded, hasCode } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { timeToJson } from '../convert/json.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
+import { ownRoute, type RouteCall } from '../own-route.ts'
 import { listRequest } from './cluster-requests.ts'
 
 const REMOVAL_POLL_MS = 50
@@ -21,29 +21,23 @@ export interface SwarmVolumeRouteDeps {
 export function swarmVolumeRoutes(deps: SwarmVolumeRouteDeps): readonly ApiRoute[] {
   const { control } = deps
   return [
-    { method: 'GET', path: '/swarm/volumes', role: 'viewer', handle: (ctx) => list(ctx, control) },
-    {
-      method: 'GET',
-      path: '/swarm/volumes/{id}',
-      role: 'viewer',
-      handle: async (ctx) =>
-        ctx.json(200, toJson(await control.getVolume({ reference: referenceOf(ctx) }, ctx.signal))),
-    },
-    { method: 'DELETE', path: '/swarm/volumes/{id}', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
-    {
-      method: 'POST',
-      path: '/swarm/volumes/{id}/move',
-      role: 'admin',
-      handle: (ctx) => move(ctx, control, false),
-    },
-    {
-      method: 'DELETE',
-      path: '/swarm/volumes/{id}/move',
-      role: 'admin',
-      handle: (ctx) => move(ctx, control, true),
-    },
-    { method: 'POST', path: '/swarm/volumes/{id}/update', role: 'admin', handle: (ctx) => update(ctx, control) },
-    { method: 'POST', path: '/swarm/volumes/{id}/failover', role: 'admin', handle: (ctx) => failOver(ctx, control) },
+    ownRoute('GET /swarm/volumes', (ctx) => list(ctx, control)),
+    ownRoute('GET /swarm/volumes/{id}', ({ params, signal }) =>
+      control.getVolume({ reference: params.id }, signal).then(toJson),
+    ),
+    ownRoute('DELETE /swarm/volumes/{id}', ({ params, query, signal }) =>
+      remove(deps, { reference: params.id, force: query.force }, signal),
+    ),
+    ownRoute('POST /swarm/volumes/{id}/move', ({ params, query, signal }) =>
+      control.moveVolume({ reference: params.id, node: query.node, cancel: false }, signal).then(toJson),
+    ),
+    ownRoute('DELETE /swarm/volumes/{id}/move', ({ params, signal }) =>
+      control.moveVolume({ reference: params.id, node: '', cancel: true }, signal).then(toJson),
+    ),
+    ownRoute('POST /swarm/volumes/{id}/update', (ctx) => update(ctx, control)),
+    ownRoute('POST /swarm/volumes/{id}/failover', ({ params, query, signal }) =>
+      control.forceTakeover({ volume: params.id, node: query.node }, signal).then(toJson),
+    ),
   ]
 }
 
@@ -57,6 +51,10 @@ export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRou
     const { volumes } = await deps.control.listVolumes(listRequest(ctx.query.filters()), ctx.signal)
     ctx.json(200, { Volumes: volumes.map(toLocal), Warnings: null })
   }
+  const removeLocal = async (ctx: RouteContext): Promise<void> => {
+    await remove(deps, { reference: referenceOf(ctx), force: ctx.query.flag('force') }, ctx.signal)
+    ctx.empty(204)
+  }
   const inspect = async (ctx: RouteContext): Promise<void> =>
     ctx.json(200, toLocal(await deps.control.getVolume({ reference: referenceOf(ctx) }, ctx.signal)))
   const all = { path: '/volumes', role: 'viewer' } as const
@@ -64,32 +62,34 @@ export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRou
   return [
     { ...all, method: 'GET', handle: listLocal },
     { ...one, method: 'GET', handle: inspect },
-    { ...one, method: 'DELETE', role: 'deployer', handle: (ctx) => remove(ctx, deps) },
+    { ...one, method: 'DELETE', role: 'deployer', handle: removeLocal },
   ]
 }
 
-const referenceOf = (ctx: RouteContext): string => ctx.params['id'] ?? ctx.params['name'] ?? ''
+const referenceOf = (ctx: RouteContext): string => ctx.params['name'] ?? ''
 
-async function list(ctx: RouteContext, control: ControlClient): Promise<void> {
-  const filters = Object.fromEntries([...ctx.query.filters()].map(([key, values]) => [key, { values }]))
+async function list(ctx: RouteCall<'GET /swarm/volumes'>, control: ControlClient): Promise<readonly SwarmVolume[]> {
+  const filters = Object.fromEntries(Object.entries(ctx.query.filters).map(([key, values]) => [key, { values }]))
   const { volumes } = await control.listVolumes({ filters }, ctx.signal)
-  ctx.json(200, volumes.map(toJson))
+  return volumes.map(toJson)
 }
 
 /** Answers when the node has deleted the volume, so that the name is free. */
-async function remove(ctx: RouteContext, { control, clock }: SwarmVolumeRouteDeps): Promise<void> {
-  const request = { reference: referenceOf(ctx), force: ctx.query.flag('force') }
-  const { ID, Name, Node } = toJson(await control.removeVolume(request, ctx.signal))
+async function remove(
+  { control, clock }: SwarmVolumeRouteDeps,
+  request: Parameters<ControlClient['removeVolume']>[0],
+  signal: AbortSignal,
+): Promise<void> {
+  const { ID, Name, Node } = toJson(await control.removeVolume(request, signal))
   const deadlineMs = clock.monotonicMs() + REMOVAL_TIMEOUT_MS
-  while (await exists(control, ID, ctx.signal)) {
+  while (await exists(control, ID, signal)) {
     if (clock.monotonicMs() > deadlineMs)
       throw deadlineExceeded(
         'volume-not-removed',
         `node ${Node} has not removed volume ${Name} yet; it does so when it can`,
       )
-    await sleep(clock, REMOVAL_POLL_MS, ctx.signal)
+    await sleep(clock, REMOVAL_POLL_MS, signal)
   }
-  ctx.empty(204)
 }
 
 async function exists(control: ControlClient, reference: string, signal: AbortSignal): Promise<boolean> {
@@ -102,36 +102,15 @@ async function exists(control: ControlClient, reference: string, signal: AbortSi
   }
 }
 
-async function move(ctx: RouteContext, control: ControlClient, cancel: boolean): Promise<void> {
-  const node = ctx.query.text('node') ?? ''
-  if (!cancel && node === '') throw invalidArgument('bad-parameter', 'the parameter node must name a node of the swarm')
-  ctx.json(200, toJson(await control.moveVolume({ reference: referenceOf(ctx), node, cancel }, ctx.signal)))
-}
-
-async function update(ctx: RouteContext, control: ControlClient): Promise<void> {
-  const body = (await ctx.body()) as {
-    Driver?: string | null
-    Options?: Record<string, string> | null
-    AcceptOlderData?: boolean | null
-  }
-  if (!createShape({ Driver: isText, Options: mapOf(isText), AcceptOlderData: isFlag })(body))
-    throw invalidArgument(
-      'bad-parameter',
-      'the body must be an object with the text Driver, a map of texts Options, or the boolean AcceptOlderData',
-    )
+async function update(ctx: RouteCall<'POST /swarm/volumes/{id}/update'>, control: ControlClient): Promise<SwarmVolume> {
+  const { params, body } = ctx
   const request = {
-    volume: referenceOf(ctx),
+    volume: params.id,
     driver: body.Driver ?? '',
     options: body.Options ?? {},
     acceptOlderData: body.AcceptOlderData ?? false,
   }
-  ctx.json(200, toJson(await control.updateVolume(request, ctx.signal)))
-}
-
-async function failOver(ctx: RouteContext, control: ControlClient): Promise<void> {
-  const node = ctx.query.text('node') ?? ''
-  if (node === '') throw invalidArgument('bad-parameter', 'the parameter node must name a node of the swarm')
-  ctx.json(200, toJson(await control.forceTakeover({ volume: referenceOf(ctx), node }, ctx.signal)))
+  return toJson(await control.updateVolume(request, ctx.signal))
 }
 
 function replicationToJson(

@@ -1,5 +1,4 @@
 /** The routes `/swarm`: inspect, init, join, leave, update, unlockkey, unlock, snapshot, restore. */
-import { pipeline } from 'node:stream/promises'
 import type { RestoreParameters } from '../../data/backup/contract.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../shared/api-types/cluster.ts'
@@ -9,6 +8,7 @@ import { parseAvailability } from '../convert/nodes.ts'
 import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec } from '../convert/swarm.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { parseVersion } from './cluster-requests.ts'
 
 export interface InitParameters {
@@ -74,8 +74,8 @@ export function swarmRoutes(deps: SwarmRouteDeps): readonly ApiRoute[] {
       role: 'admin',
       handle: async (ctx) => ctx.json(200, { UnlockKey: await deps.swarm.manager.unlockKey() }),
     },
-    { method: 'POST', path: '/swarm/snapshot', role: 'admin', long: true, handle: (ctx) => snapshot(ctx, deps) },
-    { method: 'POST', path: '/swarm/restore', role: 'admin', long: true, handle: (ctx) => restore(ctx, deps) },
+    ownRoute('POST /swarm/snapshot', (ctx) => snapshot(ctx, deps)),
+    ownRoute('POST /swarm/restore', (ctx) => restore(ctx, deps)),
     { method: 'POST', path: '/swarm/unlock', role: 'admin', handle: (ctx) => unlock(ctx, deps) },
   ]
 }
@@ -142,29 +142,20 @@ const BACKUP_KEY_HEADER = 'x-essaim-backup-key'
  * Sends a backup of the cluster. Status 200 is sent only with the first piece, so an error before that can still set
  * the HTTP status. If the stream breaks off, the incomplete file cannot be restored.
  */
-async function snapshot(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
+async function snapshot(ctx: Caller, { swarm }: SwarmRouteDeps): Promise<AsyncIterable<Uint8Array>> {
   const pieces = swarm.manager.snapshot(parseBackupKey(ctx), ctx.signal)[Symbol.asyncIterator]()
   const first = await pieces.next()
   const rest = async function* (): AsyncGenerator<Uint8Array, void> {
     for (let next = first; next.done !== true; next = await pieces.next()) yield next.value.data
   }
-  await pipeline(rest(), ctx.stream(200, 'application/octet-stream'))
+  return rest()
 }
 
-async function restore(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const key = parseBackupKey(ctx)
-  const address = (name: string): string => ctx.query.text(name) ?? ''
-  const nodeId = await swarm.restore({
-    listenAddr: address('listenAddr'),
-    advertiseAddr: address('advertiseAddr'),
-    dataPathAddr: address('dataPathAddr'),
-    key,
-    backup: ctx.bodyStream,
-  })
-  ctx.json(200, nodeId)
+function restore(ctx: RouteCall<'POST /swarm/restore'>, { swarm }: SwarmRouteDeps): Promise<string> {
+  return swarm.restore({ ...ctx.query, key: parseBackupKey(ctx), backup: ctx.body })
 }
 
-function parseBackupKey(ctx: RouteContext): string {
+function parseBackupKey(ctx: Caller): string {
   const key = ctx.headers[BACKUP_KEY_HEADER]
   if (typeof key !== 'string')
     throw invalidArgument('invalid-backup-key', 'a backup key is required in the header X-Essaim-Backup-Key')

@@ -11,26 +11,13 @@ import {
   nameOf,
   refusal,
 } from '../../shared/access/index.ts'
-import {
-  GRANT_NAMES,
-  type ApiStatus,
-  type AuditEntry,
-  type UserJson,
-  type UserSpecJson,
-} from '../../shared/api-types/users.ts'
-import type {
-  OwnUser,
-  UserCertificateReply,
-  UserCertificateRequest,
-  UserRemoval,
-} from '../../shared/api-types/users.ts'
+import { GRANT_NAMES, type ApiStatus, type AuditEntry, type UserJson } from '../../shared/api-types/users.ts'
+import type { OwnUser, UserCertificateReply, UserRemoval } from '../../shared/api-types/users.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { MAX_QUERY_RECORDS } from '../../monitoring/history/contract.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
-import { readBody } from '../fields/index.ts'
-import type { ApiRoute, RouteContext } from '../route.ts'
-import { parseVersion } from './cluster-requests.ts'
+import type { ApiRoute } from '../route.ts'
+import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { parseInstant } from './system.ts'
 
 export interface UserRouteDeps {
@@ -45,36 +32,23 @@ export interface UserRouteDeps {
   now(): number
 }
 
-const DEFAULT_AUDIT_ENTRIES = 100
-
 export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
-  const admin = (method: ApiRoute['method'], path: string, answer: Answer, status = 200): ApiRoute => ({
-    method,
-    path,
-    role: 'admin',
-    handle: async (ctx) => ctx.json(status, await answer(ctx, deps)),
-  })
   return [
-    admin('GET', '/api', status),
-    admin('POST', '/api/enable', enable),
-    admin('POST', '/api/disable', disable),
-    admin('GET', '/users', list),
-    admin('POST', '/users/create', put, 201),
-    admin('GET', '/users/{id}', inspect),
-    admin('POST', '/users/{id}/update', put),
-    admin('POST', '/users/{id}/certificate', certify),
-    admin('DELETE', '/users/{id}', remove),
-    admin('GET', '/audit', audit),
-    {
-      method: 'GET',
-      path: '/whoami',
-      role: 'viewer',
-      handle: async (ctx) => ctx.json(200, describeOwnUser(ctx.user ?? LOCAL, deps)),
-    },
+    ownRoute('GET /api', (ctx) => status(ctx, deps)),
+    ownRoute('POST /api/enable', (ctx) => enable(ctx, deps)),
+    ownRoute('POST /api/disable', (ctx) => disable(ctx, deps)),
+    ownRoute('GET /users', (ctx) => list(ctx, deps)),
+    ownRoute('POST /users/create', (ctx) => put(ctx, deps, { reference: '', version: 0 })),
+    ownRoute('GET /users/{id}', (ctx) => inspect(ctx, deps)),
+    ownRoute('POST /users/{id}/update', (ctx) =>
+      put(ctx, deps, { reference: ctx.params.id, version: ctx.query.version }),
+    ),
+    ownRoute('POST /users/{id}/certificate', (ctx) => certify(ctx, deps)),
+    ownRoute('DELETE /users/{id}', (ctx) => remove(ctx, deps)),
+    ownRoute('GET /audit', (ctx) => audit(ctx, deps)),
+    ownRoute('GET /whoami', async ({ user = LOCAL }) => describeOwnUser(user, deps)),
   ]
 }
-
-type Answer = (ctx: RouteContext, deps: UserRouteDeps) => Promise<unknown>
 
 const LOCAL: StoredUser = {
   id: '',
@@ -86,23 +60,23 @@ const LOCAL: StoredUser = {
   passkeys: [],
 }
 
-export async function readAccess(ctx: RouteContext, { control }: UserRouteDeps) {
+export async function readAccess(ctx: Caller, { control }: UserRouteDeps) {
   const { settings = ApiSettings.create(), users } = await control.getAccess({ knownRevision: -1 }, ctx.signal)
   return { settings, users }
 }
 
-async function status(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
+async function status(ctx: Caller, deps: UserRouteDeps): Promise<ApiStatus> {
   const { enabled, port, names } = (await readAccess(ctx, deps)).settings
   return { Enabled: enabled, Port: port, Names: names, Problem: await deps.settle() }
 }
 
-async function enable(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
-  const { Port, Names }: Partial<ApiStatus> = await readBody(ctx, 'POST /api/enable')
+async function enable(ctx: RouteCall<'POST /api/enable'>, deps: UserRouteDeps): Promise<ApiStatus> {
+  const { Port, Names } = ctx.body
   await deps.control.updateApi({ enabled: true, port: Port, names: Names && { names: Names } }, ctx.signal)
   return await status(ctx, deps)
 }
 
-async function disable(ctx: RouteContext, deps: UserRouteDeps): Promise<ApiStatus> {
+async function disable(ctx: Caller, deps: UserRouteDeps): Promise<ApiStatus> {
   await deps.control.updateApi({ enabled: false, names: undefined }, ctx.signal)
   return await status(ctx, deps)
 }
@@ -112,14 +86,13 @@ const describeOwnUser = (user: StoredUser, deps: UserRouteDeps): OwnUser => ({
   StackGrants: deps.listAccounts(user).map(userToJson),
 })
 
-/** With `?stacks=1`, lists the accounts of the stacks that have grants instead. */
-async function list(ctx: RouteContext, deps: UserRouteDeps): Promise<readonly UserJson[]> {
+async function list(ctx: RouteCall<'GET /users'>, deps: UserRouteDeps): Promise<readonly UserJson[]> {
   const { users } = await readAccess(ctx, deps)
-  return users.filter((user) => isStackAccount(user) === ctx.query.flag('stacks')).map(userToJson)
+  return users.filter((user) => isStackAccount(user) === ctx.query.stacks).map(userToJson)
 }
 
-async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson> {
-  const reference = ctx.params['id'] ?? ''
+async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): Promise<UserJson> {
+  const reference = ctx.params.id
   const { users } = await readAccess(ctx, deps)
   const get = () => users.find((each) => nameOf(each) === reference || each.id === reference)
   const user = findDeployer({ get }, reference)
@@ -127,9 +100,12 @@ async function inspect(ctx: RouteContext, deps: UserRouteDeps): Promise<UserJson
   return userToJson(user)
 }
 
-async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promise<UserJson> {
-  const reference = ctx.params['id'] ?? ''
-  const { Name, Role, Grants = {}, Limits = {} }: UserSpecJson = await readBody(ctx, 'POST /users/create')
+async function put(
+  ctx: RouteCall<'POST /users/create'>,
+  { control, settle }: UserRouteDeps,
+  { reference, version }: { readonly reference: string; readonly version: number },
+): Promise<UserJson> {
+  const { Name, Role, Grants = {}, Limits = {} } = ctx.body
   const grants = GRANT_NAMES.flatMap((name) =>
     Grants[name]?.length ? [[name, { values: Grants[name] }] as const] : [],
   )
@@ -143,17 +119,15 @@ async function put(ctx: RouteContext, { control, settle }: UserRouteDeps): Promi
     imageBytes: Limits.ImageBytes ?? 0,
     workersOnly: Limits.WorkersOnly || undefined,
   })
-  const version = reference === '' ? 0 : parseVersion(ctx, 'user')
   const user = await control.putUser({ reference, version, spec }, ctx.signal)
   await settle()
   return userToJson(user)
 }
 
-export const callerOf = ({ user, proof = '' }: RouteContext): UserCaller | undefined =>
-  user && { userId: user.id, proof }
+export const callerOf = ({ user, proof = '' }: Caller): UserCaller | undefined => user && { userId: user.id, proof }
 
 /** Returns the user of a new link. A refusal does not tell whether that user exists. */
-export function readLinkUser({ user }: RouteContext, named: string | undefined): string {
+export function readLinkUser({ user }: Caller, named: string | undefined): string {
   const name = named || (user && nameOf(user))
   if (name === undefined)
     throw invalidArgument(
@@ -169,11 +143,14 @@ export function formatAddress({ names, port }: ApiSettings, deps: UserRouteDeps)
   return `${isIPv6(host) ? `[${host}]` : host}:${port}`
 }
 
-async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCertificateReply> {
-  const body: UserCertificateRequest = await readBody(ctx, 'POST /users/{id}/certificate')
+async function certify(
+  ctx: RouteCall<'POST /users/{id}/certificate'>,
+  deps: UserRouteDeps,
+): Promise<UserCertificateReply> {
+  const { body } = ctx
   const { ValidSeconds, RenewableSeconds = ValidSeconds === undefined ? DEFAULT_RENEWABLE_MS / 1_000 : 0 } = body
   return sendCertificate(ctx, deps, {
-    user: ctx.params['id'] ?? '',
+    user: ctx.params.id,
     publicKeyPem: body.PublicKey ?? '',
     validMs: ValidSeconds === undefined ? DEFAULT_KEY_LIFE_MS : ValidSeconds * 1_000,
     renewableMs: RenewableSeconds * 1_000,
@@ -183,7 +160,7 @@ async function certify(ctx: RouteContext, deps: UserRouteDeps): Promise<UserCert
 }
 
 export async function sendCertificate(
-  ctx: RouteContext,
+  ctx: Caller,
   deps: UserRouteDeps,
   request: Omit<ApiCertificateRequest, 'serverNames' | 'caller'>,
 ): Promise<UserCertificateReply> {
@@ -196,14 +173,14 @@ export async function sendCertificate(
   return { Certificate: certificatePem, CA: caPem, Expires, LastDate, Address: formatAddress(settings, deps) }
 }
 
-export const readRemoval = (ctx: RouteContext): RemoveAccessRequest => ({
-  reference: ctx.params['id'] ?? '',
-  force: ctx.query.flag('force'),
-  keepMade: ctx.query.flag('keep-made'),
+export const readRemoval = (ctx: RouteCall<'DELETE /users/{id}' | 'DELETE /keys/{id}'>): RemoveAccessRequest => ({
+  reference: ctx.params.id,
+  force: ctx.query.force,
+  keepMade: ctx.query['keep-made'],
   caller: callerOf(ctx),
 })
 
-async function remove(ctx: RouteContext, deps: UserRouteDeps): Promise<UserRemoval> {
+async function remove(ctx: RouteCall<'DELETE /users/{id}'>, deps: UserRouteDeps): Promise<UserRemoval> {
   const { Name, Role } = (await inspect(ctx, deps)).Spec
   const { descriptions } = await deps.control.removeUser(readRemoval(ctx), ctx.signal)
   await deps.settle()
@@ -219,15 +196,15 @@ const listKnownSecrets = (name: string): readonly string[] => [
   `- the keys that ${name} made for other users and that are left: find them with "essaim audit --user ${name}", and run "essaim key rm"`,
 ]
 
-async function audit({ query }: RouteContext, { historyStore, now }: UserRouteDeps): Promise<readonly AuditEntry[]> {
-  const limit = query.integer('tail') ?? DEFAULT_AUDIT_ENTRIES
-  if (limit < 1 || limit > MAX_QUERY_RECORDS)
-    throw invalidArgument('bad-parameter', `parameter "tail" must be from 1 to ${MAX_QUERY_RECORDS}`)
-  const [sinceMs, untilMs] = ['since', 'until'].map((name) => {
-    const instantNs = parseInstant(name, query.text(name), now())
+async function audit(
+  { query }: RouteCall<'GET /audit'>,
+  { historyStore, now }: UserRouteDeps,
+): Promise<readonly AuditEntry[]> {
+  const { user: users, tail: limit } = query
+  const [sinceMs, untilMs] = (['since', 'until'] as const).map((name) => {
+    const instantNs = parseInstant(name, query[name], now())
     return instantNs && instantNs / 1e6
   })
-  const users = query.has('user') ? query.all('user') : undefined
   const { records } = await historyStore.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
   return records.map(({ atMs, user, data }) => ({
     // Entries of earlier builds have no credential.

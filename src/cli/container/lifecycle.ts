@@ -9,7 +9,7 @@ import type {
   ContainerUpdateResponse,
   ContainerWaitResponse,
 } from '../../shared/api-types/containers.ts'
-import type { QueryValue } from '../client.ts'
+import type { QueryValue } from '../../shared/api-types/calls.ts'
 import { confirmed } from '../confirm.ts'
 import type { CommandSpec, ExitStatus, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { forEach } from '../each.ts'

@@ -1,6 +1,12 @@
 /** The options for grants and limits, and the commands `stack grant` and `stack revoke`, which docker does not have. */
-import { GRANT_NAMES, GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
-import type { UserJson, UserLimits } from '../../shared/api-types/users.ts'
+import {
+  GRANT_NAMES,
+  GRANTS,
+  STACK_ACCOUNT,
+  STACK_GRANT_NAMES,
+  type UserSpecJson,
+} from '../../shared/api-types/users.ts'
+import type { UserJson } from '../../shared/api-types/users.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { sizeBytes } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
@@ -35,7 +41,7 @@ export const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--workers-only', bool: true, help: 'Keep the tasks off the managers' },
 ]
 
-export function parseLimits(options: OptionValues, old: Partial<UserLimits> = {}): object {
+export function parseLimits(options: OptionValues, old: NonNullable<UserSpecJson['Limits']> = {}): object {
   const size = (flag: string) => parseOption(options, flag, 'a size such as 4G', sizeBytes)
   return {
     MemoryBytes: size('limit-memory') ?? old.MemoryBytes,

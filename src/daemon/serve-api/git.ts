@@ -3,11 +3,12 @@ import { join } from 'node:path'
 import { findDeployer, stackAccountId } from '../../shared/access/index.ts'
 import { GIT_USER } from '../../shared/api-types/git.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { readFields } from '../../api/fields/index.ts'
 import { NEWEST_API_VERSION } from '../../api/router.ts'
 import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Followers, GitComponents, StackReleases } from '../../stacks/git/index.ts'
+import { parseBody } from '../../shared/api-types/routes/parse.ts'
+import { SentRelease } from '../../shared/api-types/routes/releases.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
 import { programFile } from '../paths.ts'
@@ -77,7 +78,7 @@ async function createReleases(
   return {
     readSpecs: () => readSpecs(deps, { stack, number: 0, user: GIT_USER }, signal),
     async create(request, git) {
-      const sent = readFields('POST /stacks/{name}/releases', request, caller.version)
+      const sent = parseBody(SentRelease, request)
       await deps.control.createRelease(
         { ...(await toReleaseRequest(caller, deps, stack, sent)), user: GIT_USER, git },
         signal,

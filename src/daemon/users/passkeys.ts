@@ -12,9 +12,9 @@ import { decodeAttestationObject, isoBase64URL } from '@simplewebauthn/server/he
 import { Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import type { PasskeyRequest } from '../../shared/api-types/keys.ts'
-import type { RouteContext } from '../../api/route.ts'
 import { callerOf } from '../../api/routes/users.ts'
 import { failedPrecondition, invalidArgument, messageOf, unauthenticated } from '../../shared/base/errors.ts'
+import type { Caller } from '../../api/own-route.ts'
 import type { GateNeeds } from './gate.ts'
 
 /** Time to find the phone. It also covers the difference between the managers' clocks. */
@@ -30,7 +30,7 @@ export class Passkeys {
   }
 
   /** Returns the options for `navigator.credentials.create`. */
-  async offer(ctx: RouteContext): Promise<object> {
+  async offer(ctx: Caller): Promise<object> {
     const user = this.#requireSession(ctx)
     return generateRegistrationOptions({
       rpName: 'Essaim',
@@ -45,7 +45,7 @@ export class Passkeys {
   }
 
   /** @throws invalid-argument `bad-passkey` */
-  async add(ctx: RouteContext, { Name = '', Response = '' }: PasskeyRequest): Promise<void> {
+  async add(ctx: Caller, { Name = '', Response = '' }: PasskeyRequest): Promise<void> {
     this.#requireSession(ctx)
     const site = await this.#describeSite()
     const verify = async () => {
@@ -108,7 +108,7 @@ export class Passkeys {
     return { expectedOrigin, expectedRPID: this.#domain, requireUserVerification: true }
   }
 
-  #requireSession({ user, proof = '' }: RouteContext): StoredUser {
+  #requireSession({ user, proof = '' }: Caller): StoredUser {
     if (user !== undefined && this.#needs.directory.find({ kind: 'session', id: proof })) return user
     throw failedPrecondition(
       'no-session',

@@ -5,7 +5,6 @@ import { pathToFileURL } from 'node:url'
 import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
 import type { ResourceAmounts } from '../../shared/api-types/metrics.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { ApiRoute } from '../../api/route.ts'
 import type { ClusterMetrics } from '../../api/routes/metrics.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
@@ -15,6 +14,7 @@ import type { Peers } from '../../shared/peer/index.ts'
 import { Cgroups, machineMemory, readMemoryUse } from '../../runtime/container/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { TaskRunner } from '../../worker/tasks/runner.ts'
+import { ownRoute } from '../../api/own-route.ts'
 import { diskSpace, type DiskWatch } from '../disk/watch.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
@@ -48,14 +48,12 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
     (loading ??= import('../../api/routes/metrics.ts').then(
       ({ ClusterMetrics }) => new ClusterMetrics({ clock: basics.clock, control, peers, recorder }),
     ))
-  const route = (path: string, answer: 'scrape' | 'current' | 'series'): ApiRoute => ({
-    method: 'GET',
-    path,
-    role: 'viewer',
-    handle: async (ctx) => (await load())[answer](ctx),
-  })
   return {
-    routes: [route('/metrics', 'scrape'), route('/metrics/current', 'current'), route('/metrics/series', 'series')],
+    routes: [
+      ownRoute('GET /metrics', async ({ user }) => (await load()).prometheus(user)),
+      ownRoute('GET /metrics/current', async (ctx) => (await load()).current(ctx)),
+      ownRoute('GET /metrics/series', async (ctx) => (await load()).series(ctx)),
+    ],
     prometheus: async () => (await load()).prometheus(undefined),
     warnings: () => recorder.warnings(),
     stop: () => recorder.stop(),

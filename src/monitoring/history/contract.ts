@@ -63,7 +63,7 @@ export interface HistoryStore {
 
 /** Half of what fits into one call between nodes. */
 export const MAX_RECORD_BYTES = 30_000
-export const MAX_QUERY_RECORDS = 10_000
+export { MAX_QUERY_RECORDS } from '../../shared/api-types/history.ts'
 /** An answer is copied into the event loop. 10,000 usual records fit, but only some 200 of the largest. */
 export const MAX_QUERY_BYTES = 6_000_000
 

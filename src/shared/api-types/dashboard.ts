@@ -1,4 +1,6 @@
-/** JSON of the routes `/dashboard`, which Docker does not have, and of the login at the dashboard's web server. */
+/** The dashboard and its logins: what clients may load. The schemas are in `routes/`. */
+
+export type * from './routes/dashboard.ts'
 
 /** With the value `1`, a manager that finds no majority answers a GET from its own copy of the state. */
 export const ALLOW_STALE_HEADER = 'essaim-allow-stale'
@@ -18,35 +20,4 @@ export interface LoginReply {
    * subprotocol, after `essaim`.
    */
   readonly Token: string
-}
-
-/** `GET /dashboard`, and the answer to `POST /dashboard/enable` (`{Domain}`) and `POST /dashboard/disable`. */
-export interface DashboardStatus {
-  /** Where the managers serve the dashboard, or '' if they do not. */
-  readonly URL: string
-  /** What keeps browsers from reaching it, as sentences. */
-  readonly Warnings: readonly string[]
-}
-
-/** The answer to `POST /dashboard/links` (`{User}`). Only admins may name another user than themselves. */
-export interface DashboardLink {
-  readonly User: string
-  readonly URL: string
-  readonly Expires: string
-}
-
-/** `GET /dashboard/sessions`, and `DELETE /dashboard/sessions/{id}`. Only admins see those of other users. */
-export interface DashboardSession {
-  readonly ID: string
-  readonly User: string
-  /** False for a link that nobody has opened yet. */
-  readonly Started: boolean
-  readonly Created: string
-  readonly Expires: string
-  /** The client's IP address at the login. */
-  readonly Address: string
-  /** What the browser has claimed, such as `Firefox on Linux`. */
-  readonly Browser: string
-  /** True for the session of this request. */
-  readonly Current: boolean
 }

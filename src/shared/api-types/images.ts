@@ -2,6 +2,8 @@
 import type { HealthConfig, StringSet } from './containers.ts'
 import type { OciDescriptor, OciPlatform } from './oci.ts'
 
+export type * from './routes/images.ts'
+
 export type { OciDescriptor, OciPlatform }
 
 /** Defaults for containers of the image. The image's config blob has the same object in its field `config`. */
@@ -160,26 +162,6 @@ export interface ImageDeleteItem {
 export interface ImagesPruneReport {
   readonly ImagesDeleted: readonly ImageDeleteItem[] | null
   readonly SpaceReclaimed: number
-}
-
-/** A layer that `POST /images/check` found damaged, or could not check. */
-export interface LayerFinding {
-  /** Chain id. */
-  readonly Layer: string
-  readonly State: 'repaired' | 'failed'
-  /** The first difference, or why the check failed. */
-  readonly Detail: string
-  /** Names of the images that have the layer, or ids if none of them has a name. */
-  readonly Images: readonly string[]
-  /** Ids of the running containers that see the damaged files until they restart. */
-  readonly Containers: readonly string[]
-}
-
-/** `POST /images/check`, which Docker does not have. */
-export interface ImagesCheckReport {
-  /** Number of layers. */
-  readonly Layers: number
-  readonly Findings: readonly LayerFinding[]
 }
 
 /** `GET /distribution/{name}/json`. */

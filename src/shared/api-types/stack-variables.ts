@@ -1,12 +1,3 @@
-/** The variables that the cluster keeps for the Compose files of a stack (Essaim only). */
+/** The variables for a stack's Compose files: what clients may load. The schemas are in `routes/`. */
 
-/** The answer of `GET /stacks/{name}/variables`. */
-export interface StackVariablesBody {
-  readonly Variables: Readonly<Record<string, string>>
-}
-
-/** The body of `POST /stacks/{name}/variables`. Other variables stay as they are. */
-export interface StackVariablesUpdate {
-  readonly Set?: Readonly<Record<string, string>>
-  readonly Remove?: readonly string[]
-}
+export type * from './routes/stack-variables.ts'

@@ -1,115 +1,11 @@
-/** The JSON of the routes `/status` and `/alerts`, which Docker does not have. Times are in RFC 3339. */
+/** Problems and alerts: what clients may load. The schemas are in `routes/`. */
+import type { Problem } from './routes/status.ts'
 
-export type ProblemKind =
-  | 'no-majority'
-  | 'majority-at-risk'
-  | 'node-down'
-  | 'node-fault'
-  | 'network'
-  | 'subnet-overlap'
-  | 'disk-full'
-  | 'replicas-missing'
-  | 'crash-loop'
-  | 'out-of-memory'
-  | 'update-paused'
-  | 'job-failed'
-  | 'release-failed'
-  | 'git-unreachable'
-  | 'git-undeployed'
-  | 'git-drift'
-  | 'route-conflict'
-  | 'proxy'
-  | 'route-invalid'
-  | 'route-lost'
-  | 'route-errors'
-  | 'certificate'
-  | 'backup'
-  | 'no-backup'
-  | 'automation-paused'
-  | 'volume'
-  | 'copy-lags'
-  | 'key-expiry'
-  | 'alert-undelivered'
-  | 'maintenance'
-
-export interface ProblemSubject {
-  readonly Type: 'cluster' | 'node' | 'stack' | 'service' | 'network' | 'volume' | 'domain' | 'alert' | 'user'
-  /** '' if the subject has no id. */
-  readonly ID: string
-  readonly Name: string
-}
-
-/** One cause, with its effects. The texts may quote containers and nodes, without control characters. */
-export interface Problem {
-  /** The same for as long as the problem lasts, and on every manager. */
-  readonly ID: string
-  readonly Kind: ProblemKind
-  /** `critical`: something does not work now. `warning`: it works, but is at risk or not as it was deployed. */
-  readonly Severity: 'critical' | 'warning'
-  readonly Subject: ProblemSubject
-  /** The subject's stack, or ''. */
-  readonly Stack: string
-  /** One sentence: what is wrong, and why. */
-  readonly Message: string
-  /** One sentence: what to do. Commands are in double quotes. */
-  readonly Advice: string
-  /** The names of the services that lack tasks because of this problem. */
-  readonly Services: readonly string[]
-  /** Null if the cluster has not recorded when it began. */
-  readonly Since: string | null
-}
-
-/**
- * The response of `GET /status`. Every manager answers it, also without a majority. A viewer or deployer gets the
- * problems of nodes and of its own stacks.
- */
-export interface ClusterStatus {
-  /** Critical ones first. */
-  readonly Problems: readonly Problem[]
-  /** False if this manager has no leader. Its facts may then be old. */
-  readonly HasMajority: boolean
-  readonly Nodes: number
-  readonly Services: number
-  /** A sentence about the upgrade or reboot that is under way. Only for admins. */
-  readonly Maintenance?: string
-}
+export type * from './routes/status.ts'
 
 /** `heartbeat` gets no alerts. It is called every minute while the managers have a majority. */
 export const ALERT_FORMATS = ['json', 'slack', 'discord', 'ntfy', 'email', 'heartbeat'] as const
 export type AlertFormat = (typeof ALERT_FORMATS)[number]
-
-/** The body of `POST /alerts/create`, which answers with an `AlertTarget`. `DELETE /alerts/{name}` removes one. */
-export interface AlertCreateRequest {
-  /** `https://…`, `http://…`, or `smtp[s]://user:password@host:port`. */
-  readonly URL?: string | undefined
-  /** Default: the format, with a number if that name is taken. */
-  readonly Name?: string | undefined
-  /** Default: by the URL. */
-  readonly Format?: string | undefined
-  /** Only for e-mail. */
-  readonly To?: readonly string[] | undefined
-  /** Only for e-mail. Default: the first recipient. */
-  readonly From?: string | undefined
-  /** The PEM of an authority that is trusted for this target, in addition to the public ones. */
-  readonly CA?: string | undefined
-}
-
-/** An entry of `GET /alerts`. */
-export interface AlertTarget {
-  readonly Name: string
-  readonly Format: AlertFormat
-  /** Only scheme, host and port: the rest of a webhook's URL is its password. */
-  readonly URL: string
-  readonly To: readonly string[]
-  /** Why the last message did not arrive, or ''. */
-  readonly Error: string
-}
-
-/** The response of `POST /alerts/{name}/test`. */
-export interface AlertTestReply {
-  /** '' if the target has accepted the message. */
-  readonly Error: string
-}
 
 /** The beginning or the end of one problem. It may arrive twice. It is also repeated when a warning becomes critical. */
 export interface AlertNotice {

@@ -23,7 +23,7 @@ test('every route that is served is in the list, once', () => {
   assert.equal(new Set(KNOWN_ROUTES).size, KNOWN_ROUTES.length)
 })
 
-test('exactly the routes that stream, hijack or read archives are marked as long', () => {
+test('exactly those routes of Docker that stream, hijack or read archives are marked as long', () => {
   const marked = [...readdirSync(FOLDER)].flatMap((file) =>
     [
       ...readFileSync(new URL(file, FOLDER), 'utf8').matchAll(
@@ -40,23 +40,17 @@ test('exactly the routes that stream, hijack or read archives are marked as long
     'GET /events',
     'GET /images/get',
     'GET /images/{name...}/get',
-    'GET /logs',
     'GET /services/{id}/logs',
-    'GET /swarm/packages/{architecture}',
     'GET /tasks/{id}/logs',
     'POST /build',
     'POST /containers/{id}/attach',
     'POST /containers/{id}/wait',
     'POST /exec/{id}/start',
     'POST /grpc',
-    'POST /images/check',
     'POST /images/create',
     'POST /images/load',
     'POST /images/{name...}/push',
     'POST /session',
-    'POST /stacks/{name}/files/{tree}',
-    'POST /swarm/restore',
-    'POST /swarm/snapshot',
     'PUT /containers/{id}/archive',
   ])
 })

@@ -31,7 +31,7 @@ export type VisibleStacks = readonly string[] | undefined
 export type FoundLine = LogLineJson & { readonly Attributes?: TaskLog['attributes'] | undefined }
 
 export interface FoundMessage extends LogSearchMessage {
-  readonly Lines?: readonly FoundLine[]
+  readonly Lines?: readonly FoundLine[] | undefined
 }
 
 export interface RemovedTask {

@@ -89,10 +89,10 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
   const { handlers } = await startScene(t)
   const refusals = {
     'secret-token': 'the body is not JSON',
-    null: 'the body must have the type object',
-    '{"Files":"a"}': 'Files must have the type array',
-    '{"Previews":{"Size":1}}': 'Previews.Size is unknown or invalid',
+    null: 'invalid JSON: the body must be an object',
+    '{"Files":"a"}': 'invalid JSON: Files must be a list',
+    '{"Previews":{"Size":1}}': /^invalid JSON: Previews\.Size is unknown; use Pattern, /,
   }
   for (const [json, message] of Object.entries(refusals))
-    await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-repository', message })
+    await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-field', message })
 })

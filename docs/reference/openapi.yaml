@@ -1,0 +1,5579 @@
+# Written by "npm run generate" from src/shared/api-types/routes. Do not edit it by hand.
+openapi: 3.1.0
+info:
+  title: Essaim
+  version: 0.1.0
+  description: >
+    The routes that Essaim adds to the Docker Engine API. Call them on a manager.
+
+
+    Clients of essaimd's socket are admins. On the port for users, a client shows its certificate, and needs the role in
+    `x-role` or a higher one: viewer, deployer, admin.
+
+
+    In a request's body, names are case-insensitive, and a field that is null counts as absent. Later versions may add
+    fields to replies, and values to their enums.
+servers:
+  - url: https://{manager}:2376/v1.55
+    variables:
+      manager:
+        default: localhost
+security:
+  - certificate: []
+paths:
+  /alerts:
+    get:
+      operationId: getAlerts
+      tags:
+        - alerts
+      description: Lists the targets of alerts.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/AlertTarget"
+        default:
+          $ref: "#/components/responses/Error"
+  /alerts/create:
+    post:
+      operationId: postAlertsCreate
+      tags:
+        - alerts
+      description: Adds a target of alerts.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/AlertCreateRequest"
+      responses:
+        "201":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AlertTarget"
+        default:
+          $ref: "#/components/responses/Error"
+  /alerts/{name}:
+    delete:
+      operationId: deleteAlertsByName
+      tags:
+        - alerts
+      description: Removes a target of alerts.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /alerts/{name}/test:
+    post:
+      operationId: postAlertsByNameTest
+      tags:
+        - alerts
+      description: Sends a test message to a target.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AlertTestReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /api:
+    get:
+      operationId: getApi
+      tags:
+        - api
+      description: Returns the settings of the API's port for users.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ApiStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /api/disable:
+    post:
+      operationId: postApiDisable
+      tags:
+        - api
+      description: Closes the port for users.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ApiStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /api/enable:
+    post:
+      operationId: postApiEnable
+      tags:
+        - api
+      description: Opens the port for users. A field that is absent keeps its value.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Port:
+                  description: The TCP port on every manager; 2376 at first.
+                  type: integer
+                  format: int64
+                Names:
+                  description: Further names and addresses in the managers' certificates.
+                  type: array
+                  items:
+                    type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ApiStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /audit:
+    get:
+      operationId: getAudit
+      tags:
+        - audit
+      description: Returns the audit log.
+      x-role: admin
+      parameters:
+        - name: since
+          in: query
+          description: Unix seconds, a time in RFC 3339, or a duration before now.
+          schema:
+            type: string
+        - name: until
+          in: query
+          description: "As `since`. Default: now."
+          schema:
+            type: string
+        - name: tail
+          in: query
+          description: The number of newest entries.
+          schema:
+            default: 100
+            type: integer
+            minimum: 1
+            maximum: 10000
+            format: int64
+        - name: user
+          in: query
+          schema:
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/AuditEntry"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups:
+    get:
+      operationId: getBackups
+      tags:
+        - backups
+      description: Returns the settings, and the backups of each volume.
+      x-role: deployer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/BackupStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/cancel:
+    post:
+      operationId: postBackupsCancel
+      tags:
+        - backups
+      description: Cancels the jobs that work on backups.
+      x-role: admin
+      parameters:
+        - name: volume
+          in: query
+          description: "NAME, NAME@NODE or the id of a volume. Default: everything to which the command applies."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/BackupOutcome"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/disable:
+    post:
+      operationId: postBackupsDisable
+      tags:
+        - backups
+      description: Turns backups off, and keeps those that exist.
+      x-role: admin
+      responses:
+        "200":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/enable:
+    post:
+      operationId: postBackupsEnable
+      tags:
+        - backups
+      description: Turns backups on, or changes their settings.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/BackupEnableRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/BackupEnableReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/key:
+    post:
+      operationId: postBackupsKey
+      tags:
+        - backups
+      description: Returns the recovery key.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  RecoveryKey:
+                    type: string
+                required:
+                  - RecoveryKey
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/remove:
+    post:
+      operationId: postBackupsRemove
+      tags:
+        - backups
+      description: Removes all backups of volumes, which must be named.
+      x-role: admin
+      parameters:
+        - name: volume
+          in: query
+          description: "NAME, NAME@NODE or the id of a volume. Default: everything to which the command applies."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/BackupOutcome"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/restore:
+    post:
+      operationId: postBackupsRestore
+      tags:
+        - backups
+      description: Restores volumes.
+      x-role: deployer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/VolumeRestoreRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/RestoredVolume"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/restore-cluster:
+    post:
+      operationId: postBackupsRestoreCluster
+      tags:
+        - backups
+      description: Makes this node the first manager of a cluster that is restored from its backups.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/ClusterRestoreRequest"
+      responses:
+        "200":
+          description: One JSON message per line. After a failure, the last one has the field `error`.
+          content:
+            application/json:
+              x-itemSchema:
+                $ref: "#/components/schemas/RecoveryMessage"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/resume:
+    post:
+      operationId: postBackupsResume
+      tags:
+        - backups
+      description: Lets a restored cluster start the automation that was paused, such as following git.
+      x-role: admin
+      responses:
+        "200":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/save:
+    post:
+      operationId: postBackupsSave
+      tags:
+        - backups
+      description: Makes backups now.
+      x-role: deployer
+      parameters:
+        - name: volume
+          in: query
+          description: "NAME, NAME@NODE or the id of a volume. Default: everything to which the command applies."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/BackupOutcome"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/test:
+    post:
+      operationId: postBackupsTest
+      tags:
+        - backups
+      description: Tests that backups can be restored.
+      x-role: admin
+      parameters:
+        - name: volume
+          in: query
+          description: "NAME, NAME@NODE or the id of a volume. Default: everything to which the command applies."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/BackupOutcome"
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/verify:
+    post:
+      operationId: postBackupsVerify
+      tags:
+        - backups
+      description: Reads backups to find damage.
+      x-role: admin
+      parameters:
+        - name: volume
+          in: query
+          description: "NAME, NAME@NODE or the id of a volume. Default: everything to which the command applies."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/BackupOutcome"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard:
+    get:
+      operationId: getDashboard
+      tags:
+        - dashboard
+      description: Says where the managers serve the dashboard.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/DashboardStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard/disable:
+    post:
+      operationId: postDashboardDisable
+      tags:
+        - dashboard
+      description: Stops serving the dashboard.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/DashboardStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard/enable:
+    post:
+      operationId: postDashboardEnable
+      tags:
+        - dashboard
+      description: Lets the managers serve the dashboard under a host name.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Domain:
+                  type: string
+                  minLength: 1
+              required:
+                - Domain
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/DashboardStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard/links:
+    post:
+      operationId: postDashboardLinks
+      tags:
+        - dashboard
+      description: Creates a link that logs a user in. Only admins may name another user than themselves.
+      x-role: viewer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                User:
+                  type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/DashboardLink"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard/sessions:
+    get:
+      operationId: getDashboardSessions
+      tags:
+        - dashboard
+      description: Lists sessions and unused links. Only admins get those of other users.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/DashboardSession"
+        default:
+          $ref: "#/components/responses/Error"
+  /dashboard/sessions/{id}:
+    delete:
+      operationId: deleteDashboardSessionsById
+      tags:
+        - dashboard
+      description: Ends a session.
+      x-role: viewer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties: {}
+        default:
+          $ref: "#/components/responses/Error"
+  /history:
+    get:
+      operationId: getHistory
+      tags:
+        - history
+      description: Returns what happened, without control characters. Every manager answers, even without a majority.
+      x-role: viewer
+      parameters:
+        - name: since
+          in: query
+          description: "Unix seconds, a time in RFC 3339, or a duration before now. Default: a day before `until`."
+          schema:
+            type: string
+        - name: until
+          in: query
+          description: "As `since`. Default: now."
+          schema:
+            type: string
+        - name: tail
+          in: query
+          description: The number of newest entries.
+          schema:
+            default: 200
+            type: integer
+            minimum: 1
+            maximum: 10000
+            format: int64
+        - name: level
+          in: query
+          description: The lowest level.
+          schema:
+            default: info
+            type: string
+            enum:
+              - info
+              - warning
+              - error
+        - name: service
+          in: query
+          description: Give at most one of `service`, `stack`, `node` and `name`. They take names, also of removed objects.
+          schema:
+            type: string
+        - name: stack
+          in: query
+          schema:
+            type: string
+        - name: node
+          in: query
+          schema:
+            type: string
+        - name: name
+          in: query
+          description: Matches services, stacks, nodes and volumes.
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/History"
+        default:
+          $ref: "#/components/responses/Error"
+  /http:
+    get:
+      operationId: getHttp
+      tags:
+        - http
+      description: Returns the settings, the routes with their traffic, and the certificates.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/HttpStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /http/disable:
+    post:
+      operationId: postHttpDisable
+      tags:
+        - http
+      description: Stops the proxies.
+      x-role: admin
+      responses:
+        "200":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /http/enable:
+    post:
+      operationId: postHttpEnable
+      tags:
+        - http
+      description: Starts the proxy on every node, or changes its settings.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/HttpEnableRequest"
+      responses:
+        "200":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /http/import:
+    post:
+      operationId: postHttpImport
+      tags:
+        - http
+      description: Imports Traefik's configuration.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/HttpImportRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/HttpImportReply"
+        default:
+          $ref: "#/components/responses/Error"
+    get:
+      operationId: getHttpImport
+      tags:
+        - http
+      description: Lists what was imported.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/ImportedItem"
+        default:
+          $ref: "#/components/responses/Error"
+    delete:
+      operationId: deleteHttpImport
+      tags:
+        - http
+      description: Removes imported items.
+      x-role: admin
+      parameters:
+        - name: name
+          in: query
+          description: Such as `middleware/auth`.
+          required: true
+          schema:
+            minItems: 1
+            type: array
+            items:
+              type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /http/logs/{name}:
+    get:
+      operationId: getHttpLogsByName
+      tags:
+        - http
+      description: Returns the last requests for a service, from all nodes.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: tail
+          in: query
+          description: The number of newest requests.
+          schema:
+            default: 100
+            type: integer
+            minimum: 1
+            maximum: 10000
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AccessLogReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /http/trace:
+    get:
+      operationId: getHttpTrace
+      tags:
+        - http
+      description: Explains the way of a request through this node's proxy.
+      x-role: deployer
+      parameters:
+        - name: url
+          in: query
+          description: With `http://` or `https://`.
+          required: true
+          schema:
+            type: string
+        - name: method
+          in: query
+          schema:
+            default: GET
+            type: string
+        - name: client
+          in: query
+          description: An IP address. The default is one for documentation, and stands for a visitor from the internet.
+          schema:
+            default: 203.0.113.1
+            type: string
+        - name: header
+          in: query
+          description: "As `Name: value`."
+          schema:
+            default: []
+            type: array
+            items:
+              type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/TraceStep"
+        default:
+          $ref: "#/components/responses/Error"
+  /images/check:
+    post:
+      operationId: postImagesCheck
+      tags:
+        - images
+      description: Checks the layers of this node's images, and repairs damaged ones.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ImagesCheckReport"
+        default:
+          $ref: "#/components/responses/Error"
+  /keys:
+    get:
+      operationId: getKeys
+      tags:
+        - keys
+      description: Lists keys. Only admins get those of other users.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/UserKey"
+        default:
+          $ref: "#/components/responses/Error"
+  /keys/create:
+    post:
+      operationId: postKeysCreate
+      tags:
+        - keys
+      description: "Exchanges a link for a certificate. Send the link's code as `Authorization: Bearer CODE`."
+      x-role: viewer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/OwnKeyRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserCertificateReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /keys/passkeys/create:
+    post:
+      operationId: postKeysPasskeysCreate
+      tags:
+        - keys
+      description: Adds the passkey that the browser has made.
+      x-role: viewer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/PasskeyRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties: {}
+        default:
+          $ref: "#/components/responses/Error"
+  /keys/passkeys/options:
+    post:
+      operationId: postKeysPasskeysOptions
+      tags:
+        - keys
+      description: Returns WebAuthn's `PublicKeyCredentialCreationOptionsJSON`, with which a browser makes a passkey.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                additionalProperties: {}
+        default:
+          $ref: "#/components/responses/Error"
+  /keys/renew:
+    post:
+      operationId: postKeysRenew
+      tags:
+        - keys
+      description: Renews the caller's key. The new key replaces the old one at its first use.
+      x-role: viewer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/OwnKeyRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserCertificateReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /keys/{id}:
+    delete:
+      operationId: deleteKeysById
+      tags:
+        - keys
+      description: Removes a key, a passkey or a link.
+      x-role: viewer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: force
+          in: query
+          description: Also removes the keys that were made with it for other users, or that the caller uses now.
+          schema:
+            default: false
+            type: boolean
+        - name: keep-made
+          in: query
+          description: Keeps the keys and passkeys that were made with it. Only for admins.
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/KeyRemoval"
+        default:
+          $ref: "#/components/responses/Error"
+  /logs:
+    get:
+      operationId: getLogs
+      tags:
+        - logs
+      description: Searches the logs on all nodes.
+      x-role: viewer
+      parameters:
+        - name: service
+          in: query
+          description: Name or id, also of a removed service. Can be repeated.
+          schema:
+            type: array
+            items:
+              type: string
+        - name: stack
+          in: query
+          description: Can be repeated.
+          schema:
+            type: array
+            items:
+              type: string
+        - name: task
+          in: query
+          description: A task's id, or its beginning.
+          schema:
+            type: string
+        - name: since
+          in: query
+          description: Seconds since the Unix epoch, a time in RFC 3339, or a duration before now.
+          schema:
+            type: string
+        - name: until
+          in: query
+          description: As `since`. Lines of exactly this time are left out. Lines that were written at once have the same time.
+          schema:
+            type: string
+        - name: grep
+          in: query
+          description: A regular expression of JavaScript, which the text must match.
+          schema:
+            type: string
+            maxLength: 1000
+        - name: ignoreCase
+          in: query
+          schema:
+            type: boolean
+        - name: stream
+          in: query
+          description: "Default: both."
+          schema:
+            type: string
+            enum:
+              - stdout
+              - stderr
+        - name: tail
+          in: query
+          description: Returns only this many of the newest matching lines, of all tasks together.
+          schema:
+            type: integer
+            minimum: 0
+            maximum: 10000
+            format: int64
+        - name: follow
+          in: query
+          description: Continues with new lines. Not with `until`.
+          schema:
+            type: boolean
+      responses:
+        "200":
+          description: One JSON message per line. After a failure, the last one has the field `error`.
+          content:
+            application/json:
+              x-itemSchema:
+                $ref: "#/components/schemas/LogSearchMessage"
+        default:
+          $ref: "#/components/responses/Error"
+  /logs/services:
+    get:
+      operationId: getLogsServices
+      tags:
+        - logs
+      description: Lists the services whose logs can be searched.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/LogServices"
+        default:
+          $ref: "#/components/responses/Error"
+  /metrics:
+    get:
+      operationId: getMetrics
+      tags:
+        - metrics
+      description: Returns the whole cluster in Prometheus's text format.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            text/plain; version=0.0.4; charset=utf-8:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /metrics/current:
+    get:
+      operationId: getMetricsCurrent
+      tags:
+        - metrics
+      description: Returns what nodes and services use now.
+      x-role: viewer
+      parameters:
+        - name: tasks
+          in: query
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/CurrentUsage"
+        default:
+          $ref: "#/components/responses/Error"
+  /metrics/series:
+    get:
+      operationId: getMetricsSeries
+      tags:
+        - metrics
+      description: Returns the course of metrics over time.
+      x-role: viewer
+      parameters:
+        - name: by
+          in: query
+          description: The reply has one series for each object of this kind.
+          schema:
+            default: service
+            type: string
+            enum:
+              - node
+              - service
+              - task
+              - route
+        - name: service
+          in: query
+          description: Name or id. Not with `by=node`.
+          schema:
+            type: string
+        - name: stack
+          in: query
+          description: Not with `by=node`.
+          schema:
+            type: string
+        - name: node
+          in: query
+          description: Hostname or id. Only what was measured on this node counts.
+          schema:
+            type: string
+        - name: since
+          in: query
+          description: "Unix seconds, RFC 3339, or a duration before now such as `24h`. Default: `1h`."
+          schema:
+            type: string
+        - name: until
+          in: query
+          description: "Default: now."
+          schema:
+            type: string
+        - name: points
+          in: query
+          description: The most values that a series may have.
+          schema:
+            default: 360
+            type: integer
+            minimum: 1
+            maximum: 2000
+            format: int64
+        - name: metrics
+          in: query
+          description: "Names of metrics, such as `Cpu`, separated by commas. Default: all."
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MetricsHistory"
+        default:
+          $ref: "#/components/responses/Error"
+  /migration/programs:
+    get:
+      operationId: getMigrationPrograms
+      tags:
+        - migration
+      description: Returns the programs of this node from which `essaim migrate` makes the image of its helpers.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/gzip:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /nodes/{id}/forecast:
+    get:
+      operationId: getNodesByIdForecast
+      tags:
+        - nodes
+      description: Says what a drain or a failure of a node would do, and changes nothing.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: event
+          in: query
+          required: true
+          schema:
+            $ref: "#/components/schemas/NodeEvent"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/NodeForecast"
+        default:
+          $ref: "#/components/responses/Error"
+  /services/{id}/versions:
+    get:
+      operationId: getServicesByIdVersions
+      tags:
+        - services
+      description: Lists a service's versions, oldest first. `POST /services/{id}/update?rollback=NUMBER` restores one.
+      x-role: viewer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/ServiceVersion"
+        default:
+          $ref: "#/components/responses/Error"
+  /services/{id}/webhook:
+    post:
+      operationId: postServicesByIdWebhook
+      tags:
+        - services
+      description: Returns the path at which the HTTP proxy of every node starts an image update of a service.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: rotate
+          in: query
+          description: Replaces the path's token.
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Path:
+                    type: string
+                required:
+                  - Path
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks:
+    get:
+      operationId: getStacks
+      tags:
+        - stacks
+      description: Lists the newest release of each stack that has releases.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/NewestRelease"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}:
+    get:
+      operationId: getStacksByName
+      tags:
+        - stacks
+      description: Returns the specs with which a stack runs.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackSpecs"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/files/{tree}:
+    post:
+      operationId: postStacksByNameFilesByTree
+      tags:
+        - stacks
+      description: Takes one pack of a project's files. Repeat it until nothing is missing.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: tree
+          in: path
+          required: true
+          schema:
+            type: string
+            pattern: ^sha256:[a-f0-9]{64}$
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MissingFiles"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/git:
+    get:
+      operationId: getStacksByNameGit
+      tags:
+        - stacks
+      description: Returns the repository that a stack follows. For a preview, it is that of its stack.
+      x-role: viewer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackGit"
+        default:
+          $ref: "#/components/responses/Error"
+    post:
+      operationId: postStacksByNameGit
+      tags:
+        - stacks
+      description: Lets a stack follow a repository, or changes how it does.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackGitUpdate"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackGit"
+        default:
+          $ref: "#/components/responses/Error"
+    delete:
+      operationId: deleteStacksByNameGit
+      tags:
+        - stacks
+      description: Stops following, and removes the previews. For a preview, removes it until its next commit.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/plan:
+    post:
+      operationId: postStacksByNamePlan
+      tags:
+        - stacks
+      description: Says what a release would do, and changes nothing.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/SentRelease"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ReleasePlan"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases:
+    post:
+      operationId: postStacksByNameReleases
+      tags:
+        - stacks
+      description: Starts a release or a rollback.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/SentRelease"
+      responses:
+        "201":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/Release"
+        default:
+          $ref: "#/components/responses/Error"
+    get:
+      operationId: getStacksByNameReleases
+      tags:
+        - stacks
+      description: Lists the releases of a stack, newest first.
+      x-role: viewer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/Release"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases/{number}:
+    get:
+      operationId: getStacksByNameReleasesByNumber
+      tags:
+        - stacks
+      description: Returns a release with its progress.
+      x-role: viewer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: number
+          in: path
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/Release"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases/{number}/cancel:
+    post:
+      operationId: postStacksByNameReleasesByNumberCancel
+      tags:
+        - stacks
+      description: Cancels a release that is in progress.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: number
+          in: path
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/Release"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases/{number}/content:
+    get:
+      operationId: getStacksByNameReleasesByNumberContent
+      tags:
+        - stacks
+      description: Returns the files and specs of a release.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: number
+          in: path
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ReleaseContent"
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases/{number}/log:
+    get:
+      operationId: getStacksByNameReleasesByNumberLog
+      tags:
+        - stacks
+      description: Returns the output of a release's builds so far. It shows Dockerfiles, which can contain passwords.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: number
+          in: path
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+        - name: offset
+          in: query
+          description: The number of bytes to leave out.
+          schema:
+            default: 0
+            type: integer
+            minimum: 0
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            text/plain; charset=utf-8:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/variables:
+    get:
+      operationId: getStacksByNameVariables
+      tags:
+        - stacks
+      description: Returns the variables of a stack, with their values.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackVariablesBody"
+        default:
+          $ref: "#/components/responses/Error"
+    post:
+      operationId: postStacksByNameVariables
+      tags:
+        - stacks
+      description: Sets and removes variables of a stack.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackVariablesUpdate"
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /status:
+    get:
+      operationId: getStatus
+      tags:
+        - status
+      description: Says what is wrong with the cluster. Every manager answers, even without a majority.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ClusterStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/maintenance:
+    get:
+      operationId: getSwarmMaintenance
+      tags:
+        - swarm
+      description: Returns the current or last upgrade or reboot.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MaintenanceStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/maintenance/cancel:
+    post:
+      operationId: postSwarmMaintenanceCancel
+      tags:
+        - swarm
+      description: Stops an upgrade or a reboot.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MaintenanceStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/maintenance/finish:
+    post:
+      operationId: postSwarmMaintenanceFinish
+      tags:
+        - swarm
+      description: Ends the trial of an upgrade, and keeps the new version.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MaintenanceStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/maintenance/undo:
+    post:
+      operationId: postSwarmMaintenanceUndo
+      tags:
+        - swarm
+      description: Gives all nodes their old packages again.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MaintenanceStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/packages:
+    post:
+      operationId: postSwarmPackages
+      tags:
+        - swarm
+      description: Takes a package for an upgrade.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/vnd.debian.binary-package:
+            schema:
+              type: string
+              format: binary
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/PackageFile"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/packages/{architecture}:
+    get:
+      operationId: getSwarmPackagesByArchitecture
+      tags:
+        - swarm
+      description: Returns the package that a manager runs, for `amd64` or `arm64`.
+      x-role: admin
+      parameters:
+        - name: architecture
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/vnd.debian.binary-package:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/probe:
+    post:
+      operationId: postSwarmProbe
+      tags:
+        - swarm
+      description: Tries the ports of a machine that is about to join.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Address:
+                  type: string
+                  description: Its IP address.
+                Ports:
+                  default: []
+                  description: Such as `2377/tcp`. A UDP port gets datagrams, which only the machine can confirm.
+                  type: array
+                  items:
+                    type: string
+              required:
+                - Address
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ProbeReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/reboot:
+    post:
+      operationId: postSwarmReboot
+      tags:
+        - swarm
+      description: Starts to reboot nodes, one after another.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Nodes:
+                  description: Names or ids.
+                  type: array
+                  items:
+                    type: string
+                All:
+                  description: All nodes, except drained ones that are off.
+                  type: boolean
+                IfNeeded:
+                  description: Only nodes that have the file /run/reboot-required.
+                  type: boolean
+                DryRun:
+                  description: Only returns the nodes and the interruptions.
+                  type: boolean
+                Timeout:
+                  description: "The time for the tasks to leave a node, in nanoseconds. Default: 5 minutes."
+                  type: integer
+                  format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/RebootReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/restore:
+    post:
+      operationId: postSwarmRestore
+      tags:
+        - swarm
+      description: Starts a cluster from the file of `POST /swarm/snapshot`, with the same header. Returns the node's id.
+      x-role: admin
+      parameters:
+        - name: listenAddr
+          in: query
+          description: The three addresses are those of `POST /swarm/init`.
+          schema:
+            default: ""
+            type: string
+        - name: advertiseAddr
+          in: query
+          schema:
+            default: ""
+            type: string
+        - name: dataPathAddr
+          in: query
+          schema:
+            default: ""
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: string
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/snapshot:
+    post:
+      operationId: postSwarmSnapshot
+      tags:
+        - swarm
+      description: Returns the cluster's state as an encrypted file. The header X-Essaim-Backup-Key has the key.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/upgrade:
+    post:
+      operationId: postSwarmUpgrade
+      tags:
+        - swarm
+      description: Starts to upgrade all nodes.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Files:
+                  description: Answers of `POST /swarm/packages`. Without them, the packages come from the repository.
+                  type: array
+                  items:
+                    $ref: "#/components/schemas/PackageFile"
+                Repository:
+                  description: "A signed apt repository, with its OpenPGP key in ASCII armor. Default: that of the cluster."
+                  type: object
+                  properties:
+                    URL:
+                      type: string
+                    Key:
+                      default: ""
+                      type: string
+                  required:
+                    - URL
+                Version:
+                  description: "The version in the repository. Default: the newest."
+                  type: string
+                Trial:
+                  description: Keeps the way back open until `POST /swarm/maintenance/finish`.
+                  type: boolean
+                Timeout:
+                  description: "The time for one node, in nanoseconds. Default: 5 minutes."
+                  type: integer
+                  format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/MaintenanceStatus"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/volumes:
+    get:
+      operationId: getSwarmVolumes
+      tags:
+        - swarm
+      description: Lists the volumes of all nodes.
+      x-role: viewer
+      parameters:
+        - name: filters
+          in: query
+          content:
+            application/json:
+              schema:
+                default: {}
+                type: object
+                additionalProperties:
+                  type: array
+                  items:
+                    type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/volumes/{id}:
+    get:
+      operationId: getSwarmVolumesById
+      tags:
+        - swarm
+      description: Returns a volume.
+      x-role: viewer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+    delete:
+      operationId: deleteSwarmVolumesById
+      tags:
+        - swarm
+      description: Removes a volume, and answers when its name is free.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: force
+          in: query
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/volumes/{id}/failover:
+    post:
+      operationId: postSwarmVolumesByIdFailover
+      tags:
+        - swarm
+      description: Tells a copy of a replicated volume to take over. The newest changes may be lost.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: node
+          in: query
+          description: The hostname or id of the node that gets the volume.
+          required: true
+          schema:
+            type: string
+            minLength: 1
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/volumes/{id}/move:
+    post:
+      operationId: postSwarmVolumesByIdMove
+      tags:
+        - swarm
+      description: Starts to move a volume to another node.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: node
+          in: query
+          description: The hostname or id of the node that gets the volume.
+          required: true
+          schema:
+            type: string
+            minLength: 1
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+    delete:
+      operationId: deleteSwarmVolumesByIdMove
+      tags:
+        - swarm
+      description: Cancels a move.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+  /swarm/volumes/{id}/update:
+    post:
+      operationId: postSwarmVolumesByIdUpdate
+      tags:
+        - swarm
+      description: Changes the driver of a volume, or its options.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/VolumeUpdate"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/SwarmVolume"
+        default:
+          $ref: "#/components/responses/Error"
+  /users:
+    get:
+      operationId: getUsers
+      tags:
+        - users
+      description: Lists the users.
+      x-role: admin
+      parameters:
+        - name: stacks
+          in: query
+          description: Lists the accounts of the stacks that have grants instead.
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/UserJson"
+        default:
+          $ref: "#/components/responses/Error"
+  /users/create:
+    post:
+      operationId: postUsersCreate
+      tags:
+        - users
+      description: Creates a user.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/UserSpecJson"
+      responses:
+        "201":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserJson"
+        default:
+          $ref: "#/components/responses/Error"
+  /users/links:
+    post:
+      operationId: postUsersLinks
+      tags:
+        - users
+      description: Creates a link for `essaim login`.
+      x-role: viewer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/KeyLinkRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/KeyLink"
+        default:
+          $ref: "#/components/responses/Error"
+  /users/{id}:
+    get:
+      operationId: getUsersById
+      tags:
+        - users
+      description: Returns a user, or with `stack:NAME` the grants of a stack.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserJson"
+        default:
+          $ref: "#/components/responses/Error"
+    delete:
+      operationId: deleteUsersById
+      tags:
+        - users
+      description: Removes a user.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: force
+          in: query
+          description: Also removes the keys that were made with it for other users, or that the caller uses now.
+          schema:
+            default: false
+            type: boolean
+        - name: keep-made
+          in: query
+          description: Keeps the keys and passkeys that were made with it. Only for admins.
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserRemoval"
+        default:
+          $ref: "#/components/responses/Error"
+  /users/{id}/certificate:
+    post:
+      operationId: postUsersByIdCertificate
+      tags:
+        - users
+      description: Issues a certificate for a user's key.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/UserCertificateRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserCertificateReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /users/{id}/update:
+    post:
+      operationId: postUsersByIdUpdate
+      tags:
+        - users
+      description: Replaces the spec of a user.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: version
+          in: query
+          description: The `Version.Index` that the client has read.
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/UserSpecJson"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/UserJson"
+        default:
+          $ref: "#/components/responses/Error"
+  /whoami:
+    get:
+      operationId: getWhoami
+      tags:
+        - whoami
+      description: Returns the user who calls.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/OwnUser"
+        default:
+          $ref: "#/components/responses/Error"
+components:
+  securitySchemes:
+    certificate:
+      type: mutualTLS
+  responses:
+    Error:
+      description: A refusal or a failure.
+      content:
+        application/json:
+          schema:
+            $ref: "#/components/schemas/Error"
+  schemas:
+    AccessLogReply:
+      type: object
+      properties:
+        Entries:
+          type: array
+          items:
+            type: object
+            properties:
+              Time:
+                type: string
+                format: date-time
+                description: When the request ended, in RFC 3339.
+              Client:
+                type: string
+              Method:
+                type: string
+              URL:
+                type: string
+                description: Without the query.
+              Status:
+                type: integer
+                format: int64
+              Bytes:
+                type: integer
+                format: int64
+              DurationMs:
+                type: number
+              Router:
+                type: string
+              Task:
+                type: string
+                description: "`address:port`, or '' if the proxy has answered by itself."
+              Node:
+                type: string
+            required:
+              - Time
+              - Client
+              - Method
+              - URL
+              - Status
+              - Bytes
+              - DurationMs
+              - Router
+              - Task
+              - Node
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: Nodes that could not be asked.
+      required:
+        - Entries
+        - Warnings
+    AlertCreateRequest:
+      type: object
+      properties:
+        URL:
+          description: "`https://…`, `http://…`, or `smtp[s]://user:password@host:port`."
+          type: string
+        Name:
+          description: "Default: the format, with a number if that name is taken."
+          type: string
+        Format:
+          description: "json, slack, discord, ntfy, email or heartbeat. Default: by the URL."
+          type: string
+        To:
+          description: Only for e-mail.
+          type: array
+          items:
+            type: string
+        From:
+          description: "Only for e-mail. Default: the first recipient."
+          type: string
+        CA:
+          description: The PEM of an authority that is trusted for this target, in addition to the public ones.
+          type: string
+    AlertTarget:
+      type: object
+      properties:
+        Name:
+          type: string
+        Format:
+          type: string
+          enum:
+            - json
+            - slack
+            - discord
+            - ntfy
+            - email
+            - heartbeat
+        URL:
+          type: string
+          description: "Only scheme, host and port: the rest of a webhook's URL is its password."
+        To:
+          type: array
+          items:
+            type: string
+        Error:
+          type: string
+          description: Why the last message did not arrive, or ''.
+      required:
+        - Name
+        - Format
+        - URL
+        - To
+        - Error
+    AlertTestReply:
+      type: object
+      properties:
+        Error:
+          type: string
+          description: "'' if the target has accepted the message."
+      required:
+        - Error
+    ApiStatus:
+      type: object
+      properties:
+        Enabled:
+          type: boolean
+        Port:
+          type: integer
+          format: int64
+        Names:
+          type: array
+          items:
+            type: string
+        Problem:
+          type: string
+          description: Why this manager does not serve the API although it is enabled, or ''.
+      required:
+        - Enabled
+        - Port
+        - Names
+        - Problem
+    AuditEntry:
+      type: object
+      properties:
+        Time:
+          type: string
+          format: date-time
+        User:
+          type: string
+        Address:
+          type: string
+        Credential:
+          type: string
+          description: "`key` with the start of the certificate's fingerprint, or `session` with its id. '' for the local socket."
+        Node:
+          type: string
+          description: Hostname of the manager that got the request.
+        Action:
+          type: string
+          description: Such as `service update`, `container exec` or `login`.
+        Object:
+          type: string
+        Result:
+          type: string
+          enum:
+            - ok
+            - refused
+            - failed
+            - unknown
+          description: "`unknown` if the client has left before the answer."
+        Detail:
+          type: string
+          description: "Such as the image, and the rights that were given or taken: `+host-folder /etc, -port 80`."
+      required:
+        - Time
+        - User
+        - Address
+        - Credential
+        - Node
+        - Action
+        - Object
+        - Result
+        - Detail
+    BackupActivity:
+      type: object
+      properties:
+        Kind:
+          type: string
+          enum:
+            - save
+            - prune
+            - verify
+            - test
+            - restore
+        Running:
+          type: boolean
+          description: False while it waits for other jobs.
+        Since:
+          type: string
+          format: date-time
+        Bytes:
+          type: integer
+          description: Transferred so far, after compression and deduplication. 0 if unknown.
+          format: int64
+      required:
+        - Kind
+        - Running
+        - Since
+        - Bytes
+    BackupEnableReply:
+      type: object
+      properties:
+        RecoveryKey:
+          description: Only the first time.
+          type: string
+        HostKey:
+          description: The keys of an SFTP server that were accepted without a check.
+          type: string
+        FormerURL:
+          description: The target whose backups are no longer listed.
+          type: string
+    BackupEnableRequest:
+      type: object
+      properties:
+        URL:
+          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a folder."
+          type: string
+        User:
+          description: The user of a REST server, or the access key for S3.
+          type: string
+        Password:
+          description: The password, or the secret key for S3.
+          type: string
+        SSHKey:
+          description: The private key for SFTP.
+          type: string
+        HostKey:
+          description: "The public key of the SFTP server. Default: the one that it shows."
+          type: string
+        Region:
+          description: The region of the S3 bucket.
+          type: string
+        CA:
+          description: The certificate authority of the target's HTTPS server, as PEM.
+          type: string
+        Schedule:
+          description: A cron expression; `0 3 * * *` at first.
+          type: string
+        Keep:
+          description: The retention; `last=3,daily=7,weekly=4,monthly=6` at first.
+          type: string
+        Tests:
+          description: "`weekly` or `off`."
+          type: string
+        TakeOver:
+          description: Lets a restored cluster write to the target.
+          type: boolean
+      description: A field that is absent keeps its value.
+    BackupEntry:
+      type: object
+      properties:
+        ID:
+          type: string
+        Time:
+          type: string
+          format: date-time
+        Size:
+          type: integer
+          format: int64
+        Content:
+          type: string
+          description: '"files", "dump", "state", or the name of an image.'
+      required:
+        - ID
+        - Time
+        - Size
+        - Content
+    BackupOutcome:
+      type: object
+      properties:
+        Name:
+          type: string
+        Node:
+          type: string
+        Error:
+          type: string
+          description: "'' after a success."
+        TestKind:
+          description: "After a test: see `RestoreTestResult.Kind`."
+          type: string
+        Warning:
+          description: "After a backup: see `BackupSubject.Warning`."
+          type: string
+      required:
+        - Name
+        - Node
+        - Error
+    BackupStatus:
+      type: object
+      properties:
+        Enabled:
+          type: boolean
+        ReadOnly:
+          type: boolean
+        URL:
+          type: string
+        Schedule:
+          type: string
+        Keep:
+          type: string
+        Tests:
+          type: string
+          enum:
+            - weekly
+            - "off"
+          description: How often the cluster tests its backups by itself.
+        Items:
+          type: array
+          items:
+            $ref: "#/components/schemas/BackupSubject"
+        Warnings:
+          type: array
+          items:
+            type: string
+      required:
+        - Enabled
+        - ReadOnly
+        - URL
+        - Schedule
+        - Keep
+        - Tests
+        - Items
+        - Warnings
+    BackupSubject:
+      type: object
+      properties:
+        Repository:
+          type: string
+          description: The folder at the target.
+        VolumeID:
+          type: string
+          description: "'' unless it is a volume."
+        Name:
+          type: string
+        Node:
+          type: string
+        State:
+          type: string
+          description: ok, off, waiting, overdue, failed, damaged, test-failed, incomplete, excluded, unused or removed.
+        Problem:
+          type: string
+        Next:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+        Verified:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+        Test:
+          anyOf:
+            - $ref: "#/components/schemas/RestoreTestResult"
+            - type: "null"
+          description: The last restore test that has come to a result.
+        Job:
+          anyOf:
+            - $ref: "#/components/schemas/BackupActivity"
+            - type: "null"
+          description: What is being done with its backups now.
+        Warning:
+          type: string
+          description: What a user should know about the newest backup, or ''.
+        Backups:
+          type: array
+          items:
+            $ref: "#/components/schemas/BackupEntry"
+          description: The oldest first.
+      required:
+        - Repository
+        - VolumeID
+        - Name
+        - Node
+        - State
+        - Problem
+        - Next
+        - Verified
+        - Test
+        - Job
+        - Warning
+        - Backups
+      description: The cluster's state, its images, or a volume.
+    ClusterRestoreRequest:
+      type: object
+      properties:
+        URL:
+          description: "The target: `s3:…`, `sftp:…`, `rest:…` or a folder."
+          type: string
+        User:
+          description: The user of a REST server, or the access key for S3.
+          type: string
+        Password:
+          description: The password, or the secret key for S3.
+          type: string
+        SSHKey:
+          description: The private key for SFTP.
+          type: string
+        HostKey:
+          description: "The public key of the SFTP server. Default: the one that it shows."
+          type: string
+        Region:
+          description: The region of the S3 bucket.
+          type: string
+        CA:
+          description: The certificate authority of the target's HTTPS server, as PEM.
+          type: string
+        RecoveryKey:
+          description: The key that enabling backups has returned.
+          type: string
+        At:
+          description: The newest backups up to this time are used.
+          type: string
+        NoVolumes:
+          description: Restores only the state and the images.
+          type: boolean
+        ListenAddr:
+          description: The three addresses are those of `POST /swarm/init`.
+          type: string
+        AdvertiseAddr:
+          type: string
+        DataPathAddr:
+          type: string
+    ClusterStatus:
+      type: object
+      properties:
+        Problems:
+          type: array
+          items:
+            $ref: "#/components/schemas/Problem"
+          description: Critical ones first.
+        HasMajority:
+          type: boolean
+          description: False if this manager has no leader. Its facts may then be old.
+        Nodes:
+          type: integer
+          format: int64
+        Services:
+          type: integer
+          format: int64
+        Maintenance:
+          description: A sentence about the upgrade or reboot that is under way. Only for admins.
+          type: string
+      required:
+        - Problems
+        - HasMajority
+        - Nodes
+        - Services
+      description: A viewer or deployer gets the problems of nodes and of its own stacks.
+    CurrentUsage:
+      type: object
+      properties:
+        Nodes:
+          type: array
+          items:
+            $ref: "#/components/schemas/NodeUsage"
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ServiceUsage"
+        Tasks:
+          type: array
+          items:
+            $ref: "#/components/schemas/TaskUsage"
+          description: The running tasks. Empty unless the query has `tasks=true`.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: A sentence for each node that did not answer.
+      required:
+        - Nodes
+        - Services
+        - Tasks
+        - Warnings
+    DashboardLink:
+      type: object
+      properties:
+        User:
+          type: string
+        URL:
+          type: string
+        Expires:
+          type: string
+          format: date-time
+      required:
+        - User
+        - URL
+        - Expires
+    DashboardSession:
+      type: object
+      properties:
+        ID:
+          type: string
+        User:
+          type: string
+        Started:
+          type: boolean
+          description: False for a link that nobody has opened yet.
+        Created:
+          type: string
+          format: date-time
+        Expires:
+          type: string
+          format: date-time
+        Address:
+          type: string
+          description: The client's IP address at the login.
+        Browser:
+          type: string
+          description: What the browser has claimed, such as `Firefox on Linux`.
+        Current:
+          type: boolean
+          description: True for the session of this request.
+      required:
+        - ID
+        - User
+        - Started
+        - Created
+        - Expires
+        - Address
+        - Browser
+        - Current
+    DashboardStatus:
+      type: object
+      properties:
+        URL:
+          type: string
+          description: Where the managers serve the dashboard, or '' if they do not.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: What keeps browsers from reaching it, as sentences.
+      required:
+        - URL
+        - Warnings
+    DataCheck:
+      type: object
+      properties:
+        Kind:
+          type: string
+          enum:
+            - volume
+            - no-files
+          description: "`volume`: a node has this volume. `no-files`: no node has files at this path, for which a new volume
+            stands."
+        Name:
+          type: string
+        Place:
+          default: ""
+          description: The start of the refusal, such as a file and a line.
+          type: string
+      required:
+        - Kind
+        - Name
+      description: What must be true of the nodes, or a service would start without data that its author expects.
+    DomainCertificate:
+      type: object
+      properties:
+        Domain:
+          type: string
+        State:
+          type: string
+          description: "`valid`, `expired` or `self-signed`."
+        Source:
+          type: string
+          description: The authority's host, `secret NAME`, or ''.
+        Expires:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+        Reason:
+          type: string
+          description: Why the certificate is missing or not renewed, or ''.
+        NextAttempt:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+      required:
+        - Domain
+        - State
+        - Source
+        - Expires
+        - Reason
+        - NextAttempt
+      description: The certificate that the nodes present for a name. Times are in RFC 3339.
+    Error:
+      type: object
+      properties:
+        message:
+          type: string
+      required:
+        - message
+    FieldChange:
+      type: object
+      properties:
+        Field:
+          type: string
+          description: Such as `Image`, `Resources.Limits.MemoryBytes` or `Env.DATABASE_URL`.
+        Action:
+          type: string
+          enum:
+            - added
+            - changed
+            - removed
+        Old:
+          description: Both are absent for fields that may hold a password, such as variables, labels and commands.
+          type: string
+        New:
+          type: string
+      required:
+        - Field
+        - Action
+    FollowedBranch:
+      type: object
+      properties:
+        Name:
+          type: string
+        Stack:
+          type: string
+          description: Empty while it has no preview.
+        State:
+          type: string
+          enum:
+            - running
+            - complete
+            - failed
+            - refused
+            - unchanged
+            - pending
+            - waiting
+            - sleeping
+            - removing
+            - expired
+          description: "`pending`: a commit waits for its turn. `waiting`: the branch waits for a place among the previews."
+        Commit:
+          description: The last commit that was handled.
+          type: string
+        Subject:
+          type: string
+        HandledAt:
+          type: string
+          format: date-time
+        Release:
+          type: integer
+          format: int64
+        URL:
+          type: string
+        Error:
+          description: Only for those who may deploy the stack, because they may quote its files.
+          type: string
+        Warnings:
+          type: array
+          items:
+            type: string
+      required:
+        - Name
+        - Stack
+        - State
+        - Warnings
+    History:
+      type: object
+      properties:
+        Entries:
+          type: array
+          items:
+            $ref: "#/components/schemas/HistoryEntry"
+          description: Ordered by `Time`.
+        Truncated:
+          type: boolean
+          description: True if earlier entries or repetitions were left out. Ask for them with `until`.
+      required:
+        - Entries
+        - Truncated
+    HistoryEntry:
+      type: object
+      properties:
+        Kind:
+          $ref: "#/components/schemas/HistoryKind"
+        Level:
+          type: string
+          enum:
+            - info
+            - warning
+            - error
+        Text:
+          type: string
+          description: 'One sentence, without a full stop: "anna updated shop_web to version 4".'
+        Service:
+          type: string
+        Stack:
+          type: string
+        Volume:
+          type: string
+        Node:
+          description: The hostname. For a move, that of the node which the task has left.
+          type: string
+        User:
+          description: Absent for the cluster's own actions, and for clients of a manager's socket.
+          type: string
+        Task:
+          description: The task's id.
+          type: string
+        Changes:
+          type: array
+          items:
+            $ref: "#/components/schemas/FieldChange"
+        Logs:
+          description: The last lines that a failed task has written.
+          type: array
+          items:
+            type: string
+        Time:
+          type: string
+          format: date-time
+          description: When it first happened, in RFC 3339.
+        LastTime:
+          type: string
+          format: date-time
+        Count:
+          type: integer
+          format: int64
+        Nodes:
+          type: array
+          items:
+            type: string
+          description: The hostnames of all repetitions.
+      required:
+        - Kind
+        - Level
+        - Text
+        - Time
+        - LastTime
+        - Count
+        - Nodes
+      description: An event with its repetitions. `Node`, `Task` and `Logs` are those of the first one.
+    HistoryKind:
+      type: string
+      enum:
+        - deploy
+        - update
+        - rollback
+        - scale
+        - failure
+        - exit
+        - wait
+        - move
+        - node
+        - volume
+        - backup
+        - certificate
+        - problem
+      description: Clients must accept kinds that they do not know.
+    HttpEnableRequest:
+      type: object
+      properties:
+        HttpPort:
+          description: On every node; 80 at first.
+          type: integer
+          format: int64
+        HttpsPort:
+          description: On every node; 443 at first.
+          type: integer
+          format: int64
+        TrustedProxies:
+          description: Subnets of proxies whose X-Forwarded-* headers are kept.
+          type: array
+          items:
+            type: string
+        RedirectToHttps:
+          description: Redirects plain requests for hosts that have a certificate; true at first.
+          type: boolean
+        Email:
+          description: The contact address for the certificate authority.
+          type: string
+        AcmeDirectory:
+          description: The URL of the authority's directory; empty for Let's Encrypt.
+          type: string
+        AcmeCA:
+          description: Further roots for the authority and the DNS webhook, as PEM.
+          type: string
+        EabKeyID:
+          description: The key id of the external account binding.
+          type: string
+        EabSecret:
+          description: The name of the secret with that key.
+          type: string
+        Challenge:
+          description: "`http` or `dns`."
+          type: string
+        DnsProvider:
+          description: "`rfc2136://host`, the URL of a webhook, or the path of a command."
+          type: string
+        DnsSecret:
+          description: The name of the secret with the provider's credentials.
+          type: string
+        DnsResolver:
+          description: The DNS server that is asked whether a record is visible.
+          type: string
+      description: Settings that are absent keep their value.
+    HttpImportReply:
+      type: object
+      properties:
+        Items:
+          type: array
+          items:
+            $ref: "#/components/schemas/ImportedItem"
+        Skipped:
+          type: array
+          items:
+            type: string
+          description: A sentence for each section that was left out.
+      required:
+        - Items
+        - Skipped
+    HttpImportRequest:
+      type: object
+      properties:
+        Values:
+          description: Traefik's configuration, with keys such as `http.routers.blog.rule`.
+          type: object
+          additionalProperties:
+            type: string
+    HttpRoute:
+      type: object
+      properties:
+        RequestsPerSecond:
+          type: number
+        ErrorsPerSecond:
+          type: number
+          description: Responses with a status of 500 or more.
+        ID:
+          type: string
+          description: "`<service>/<router>`"
+        Rule:
+          type: string
+        Schemes:
+          type: array
+          items:
+            type: string
+        Domains:
+          type: array
+          items:
+            type: string
+          description: The names for which the route needs certificates.
+        Service:
+          type: string
+        Stack:
+          type: string
+          description: The stack of the service or container that declares the route, or ''.
+        Problem:
+          type: string
+          description: Why the route serves no requests, or ''.
+        Loss:
+          type: string
+          description: Which hosts the route of a deployer has lost to other stacks, as the rest of a sentence, or ''.
+        Tasks:
+          type: integer
+          format: int64
+        HealthyTasks:
+          type: integer
+          format: int64
+        P50Ms:
+          description: Time until the task's response began. Null without requests.
+          type:
+            - number
+            - "null"
+        P99Ms:
+          type:
+            - number
+            - "null"
+      required:
+        - RequestsPerSecond
+        - ErrorsPerSecond
+        - ID
+        - Rule
+        - Schemes
+        - Domains
+        - Service
+        - Stack
+        - Problem
+        - Loss
+        - Tasks
+        - HealthyTasks
+        - P50Ms
+        - P99Ms
+      description: A route with the traffic of all nodes.
+    HttpStatus:
+      type: object
+      properties:
+        HttpPort:
+          description: On every node; 80 at first.
+          type: integer
+          format: int64
+        HttpsPort:
+          description: On every node; 443 at first.
+          type: integer
+          format: int64
+        TrustedProxies:
+          description: Subnets of proxies whose X-Forwarded-* headers are kept.
+          type: array
+          items:
+            type: string
+        RedirectToHttps:
+          description: Redirects plain requests for hosts that have a certificate; true at first.
+          type: boolean
+        Email:
+          description: The contact address for the certificate authority.
+          type: string
+        AcmeDirectory:
+          description: The URL of the authority's directory; empty for Let's Encrypt.
+          type: string
+        AcmeCA:
+          description: Further roots for the authority and the DNS webhook, as PEM.
+          type: string
+        EabKeyID:
+          description: The key id of the external account binding.
+          type: string
+        EabSecret:
+          description: The name of the secret with that key.
+          type: string
+        Challenge:
+          description: "`http` or `dns`."
+          type: string
+        DnsProvider:
+          description: "`rfc2136://host`, the URL of a webhook, or the path of a command."
+          type: string
+        DnsSecret:
+          description: The name of the secret with the provider's credentials.
+          type: string
+        DnsResolver:
+          description: The DNS server that is asked whether a record is visible.
+          type: string
+        Enabled:
+          type: boolean
+        Nodes:
+          type: array
+          items:
+            type: object
+            properties:
+              ID:
+                type: string
+              Hostname:
+                type: string
+              Problem:
+                type: string
+            required:
+              - ID
+              - Hostname
+              - Problem
+        Routes:
+          type: array
+          items:
+            $ref: "#/components/schemas/HttpRoute"
+        Certificates:
+          type: array
+          items:
+            $ref: "#/components/schemas/DomainCertificate"
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: The problems of `GET /status` that concern proxies, routes and certificates, and then mistakes in labels.
+      required:
+        - HttpPort
+        - HttpsPort
+        - TrustedProxies
+        - RedirectToHttps
+        - Email
+        - AcmeDirectory
+        - AcmeCA
+        - EabKeyID
+        - EabSecret
+        - Challenge
+        - DnsProvider
+        - DnsSecret
+        - DnsResolver
+        - Enabled
+        - Nodes
+        - Routes
+        - Certificates
+        - Warnings
+    ImagesCheckReport:
+      type: object
+      properties:
+        Layers:
+          type: integer
+          description: Number of layers.
+          format: int64
+        Findings:
+          type: array
+          items:
+            $ref: "#/components/schemas/LayerFinding"
+      required:
+        - Layers
+        - Findings
+    ImportedItem:
+      type: object
+      properties:
+        Name:
+          type: string
+          description: Such as `middleware/auth`.
+        Problem:
+          type: string
+          description: Why its routes refuse their requests, or ''.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: What has no effect.
+      required:
+        - Name
+        - Problem
+        - Warnings
+      description: A middleware, router or other part of Traefik's configuration. `GET /http/import` lists them.
+    KeyLink:
+      type: object
+      properties:
+        User:
+          type: string
+        Link:
+          type: string
+        Expires:
+          type: string
+          format: date-time
+          description: Of the link.
+        LastDate:
+          type: string
+          format: date-time
+      required:
+        - User
+        - Link
+        - Expires
+        - LastDate
+    KeyLinkRequest:
+      type: object
+      properties:
+        User:
+          description: "Default: the caller."
+          type: string
+        ValidSeconds:
+          description: "The life of the key, and of each renewal. Default: 365 days."
+          type: integer
+          format: int64
+        RenewableSeconds:
+          description: "For how long the user may renew it. Default: two years."
+          type: integer
+          format: int64
+      description: Only admins may name another user or a time.
+    KeyRemoval:
+      type: object
+      properties:
+        Removed:
+          type: array
+          items:
+            type: string
+          description: Such as "the key laptop of ana".
+      required:
+        - Removed
+    LayerFinding:
+      type: object
+      properties:
+        Layer:
+          type: string
+          description: Chain id.
+        State:
+          type: string
+          enum:
+            - repaired
+            - failed
+        Detail:
+          type: string
+          description: The first difference, or why the check failed.
+        Images:
+          type: array
+          items:
+            type: string
+          description: Names of the images that have the layer, or ids if none of them has a name.
+        Containers:
+          type: array
+          items:
+            type: string
+          description: Ids of the running containers that see the damaged files until they restart.
+      required:
+        - Layer
+        - State
+        - Detail
+        - Images
+        - Containers
+      description: A layer that `POST /images/check` found damaged, or could not check.
+    LogLineJson:
+      type: object
+      properties:
+        Time:
+          type: string
+          format: date-time
+          description: RFC 3339 in UTC with nine decimal places, so that times can be compared as text. By the clock of the node.
+        ServiceID:
+          type: string
+        Service:
+          type: string
+        TaskID:
+          type: string
+        Slot:
+          type: integer
+          description: 0 for a task of a global service.
+          format: int64
+        NodeID:
+          type: string
+        Node:
+          type: string
+          description: The node's hostname.
+        Stream:
+          type: string
+          enum:
+            - stdout
+            - stderr
+        Text:
+          type: string
+          description: Without the newline. It is hostile, and has the escape sequences that the container wrote.
+      required:
+        - Time
+        - ServiceID
+        - Service
+        - TaskID
+        - Slot
+        - NodeID
+        - Node
+        - Stream
+        - Text
+    LogSearchMessage:
+      type: object
+      properties:
+        Lines:
+          type: array
+          items:
+            $ref: "#/components/schemas/LogLineJson"
+        Missing:
+          $ref: "#/components/schemas/MissingLogs"
+        Searched:
+          description: All stored lines have been sent. Without `follow`, this is the last message of a complete answer.
+          type: boolean
+          const: true
+      description: Has one of its fields. Lines come oldest first.
+    LogServices:
+      type: object
+      properties:
+        Services:
+          type: array
+          items:
+            type: object
+            properties:
+              ID:
+                type: string
+              Name:
+                type: string
+              Stack:
+                type: string
+                description: "'' without a stack."
+              Removed:
+                type: boolean
+                description: True if only its logs are left.
+            required:
+              - ID
+              - Name
+              - Stack
+              - Removed
+          description: Sorted by name.
+        Missing:
+          type: array
+          items:
+            $ref: "#/components/schemas/MissingLogs"
+      required:
+        - Services
+        - Missing
+    MaintenanceState:
+      type: string
+      enum:
+        - preparing
+        - running
+        - trial
+        - undoing
+        - done
+        - stopped
+      description: "`preparing`: the nodes get the new package and save the old one. `trial`: all have the new one, and the
+        user decides. `stopped`: it has failed or was cancelled. After an upgrade, all nodes then have their old
+        packages."
+    MaintenanceStatus:
+      type: object
+      properties:
+        ID:
+          type: string
+        Kind:
+          type: string
+          enum:
+            - upgrade
+            - reboot
+        State:
+          $ref: "#/components/schemas/MaintenanceState"
+        Nodes:
+          type: array
+          items:
+            type: object
+            properties:
+              ID:
+                type: string
+              Hostname:
+                type: string
+              State:
+                $ref: "#/components/schemas/MemberState"
+            required:
+              - ID
+              - Hostname
+              - State
+        Message:
+          type: string
+          description: Says where it stands, or how it has ended.
+        Error:
+          type: string
+          description: Why it has failed, or ''.
+      required:
+        - ID
+        - Kind
+        - State
+        - Nodes
+        - Message
+        - Error
+    MemberState:
+      type: string
+      enum:
+        - pending
+        - prepared
+        - installing
+        - emptying
+        - rebooting
+        - returning
+        - done
+        - undone
+        - skipped
+      description: An upgrade goes through `pending`, `prepared`, `installing` and `done`, and perhaps to `undone`. A reboot
+        goes through `pending`, `emptying`, `rebooting`, `returning` and `done`. A `skipped` node has the version
+        already, or was removed.
+    MetricsHistory:
+      type: object
+      properties:
+        StartMs:
+          type: integer
+          description: Value `i` is the average from `StartMs + i * StepMs` until the next step. Unix milliseconds.
+          format: int64
+        StepMs:
+          type: integer
+          description: A multiple of 10 seconds. For times more than a day ago, a multiple of 5 minutes.
+          format: int64
+        Points:
+          type: integer
+          format: int64
+        Series:
+          type: array
+          items:
+            $ref: "#/components/schemas/Series"
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: A sentence for each node that did not answer. The managers' coarser copy stands in for it.
+      required:
+        - StartMs
+        - StepMs
+        - Points
+        - Series
+        - Warnings
+    MissingFiles:
+      type: object
+      properties:
+        Missing:
+          type: array
+          items:
+            type: string
+          description: The digests of the objects that the next pack must have. Empty when the tree is complete.
+      required:
+        - Missing
+    MissingLogs:
+      type: object
+      properties:
+        NodeID:
+          type: string
+        Node:
+          type: string
+        Reason:
+          type: string
+      required:
+        - NodeID
+        - Node
+        - Reason
+      description: A node whose lines are missing or incomplete.
+    NewestRelease:
+      type: object
+      properties:
+        Stack:
+          type: string
+        Number:
+          type: integer
+          description: Counts from 1 for each stack.
+          format: int64
+        Origin:
+          type: string
+          enum:
+            - deploy
+            - rollback
+            - services
+          description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
+        State:
+          $ref: "#/components/schemas/ReleaseState"
+      required:
+        - Stack
+        - Number
+        - Origin
+        - State
+    NodeEvent:
+      type: string
+      enum:
+        - drain
+        - failure
+      description: "`drain`: the node's availability becomes `drain`. `failure`: the node goes down without warning."
+    NodeForecast:
+      type: object
+      properties:
+        KeepsMajority:
+          type: boolean
+          description: False if the other managers have no majority without this node. After a failure, nothing is replaced then.
+        Tasks:
+          type: array
+          items:
+            $ref: "#/components/schemas/TaskForecast"
+          description: The tasks that are meant to run on the node.
+        Volumes:
+          type: array
+          items:
+            $ref: "#/components/schemas/VolumeForecast"
+          description: The volumes that the node owns.
+      required:
+        - KeepsMajority
+        - Tasks
+        - Volumes
+      description: It holds as long as nothing else changes.
+    NodeUsage:
+      type: object
+      properties:
+        ID:
+          type: string
+        Name:
+          type: string
+        Used:
+          description: The whole machine. Empty if the node did not answer.
+          $ref: "#/components/schemas/Usage"
+        Reserved:
+          description: The sum of the reservations of its tasks.
+          $ref: "#/components/schemas/ResourceAmounts"
+        Capacity:
+          $ref: "#/components/schemas/ResourceAmounts"
+        Tasks:
+          type: integer
+          format: int64
+      required:
+        - ID
+        - Name
+        - Used
+        - Reserved
+        - Capacity
+        - Tasks
+    OwnKeyRequest:
+      type: object
+      properties:
+        PublicKey:
+          description: An ECDSA P-256 key as PEM.
+          type: string
+        Name:
+          description: The name of a new key.
+          type: string
+    OwnUser:
+      type: object
+      properties:
+        ID:
+          type: string
+        Version:
+          type: object
+          properties:
+            Index:
+              type: integer
+              format: int64
+          required:
+            - Index
+        Spec:
+          type: object
+          properties:
+            Name:
+              type: string
+            Role:
+              description: "`viewer`, `deployer` or `admin`."
+              type: string
+            Grants:
+              description: What the user may use, as the flags of `essaim user add` give it.
+              type: object
+              properties:
+                Stacks:
+                  type: array
+                  items:
+                    type: string
+                ViewedStacks:
+                  type: array
+                  items:
+                    type: string
+                Domains:
+                  type: array
+                  items:
+                    type: string
+                Ports:
+                  type: array
+                  items:
+                    type: string
+                Networks:
+                  type: array
+                  items:
+                    type: string
+                Secrets:
+                  type: array
+                  items:
+                    type: string
+                Configs:
+                  type: array
+                  items:
+                    type: string
+                Volumes:
+                  type: array
+                  items:
+                    type: string
+                Middlewares:
+                  type: array
+                  items:
+                    type: string
+                HostFolders:
+                  type: array
+                  items:
+                    type: string
+                Registries:
+                  type: array
+                  items:
+                    type: string
+                Images:
+                  type: array
+                  items:
+                    type: string
+            Limits:
+              type: object
+              properties:
+                MemoryBytes:
+                  type: integer
+                  format: int64
+                NanoCPUs:
+                  type: integer
+                  format: int64
+                Tasks:
+                  type: integer
+                  format: int64
+                ImageBytes:
+                  type: integer
+                  description: For `docker load`, on each manager.
+                  format: int64
+                WorkersOnly:
+                  description: Keeps the tasks off the managers.
+                  type: boolean
+          required:
+            - Name
+            - Role
+            - Grants
+            - Limits
+        Certificates:
+          type: array
+          items:
+            type: object
+            properties:
+              Fingerprint:
+                type: string
+              Expires:
+                type: string
+                format: date-time
+            required:
+              - Fingerprint
+              - Expires
+        StackGrants:
+          description: The accounts of the stacks that the user deploys. Earlier versions do not send them.
+          type: array
+          items:
+            $ref: "#/components/schemas/UserJson"
+      required:
+        - ID
+        - Version
+        - Spec
+        - Certificates
+    PackageFile:
+      type: object
+      properties:
+        Architecture:
+          type: string
+        Digest:
+          type: string
+        NodeID:
+          type: string
+      required:
+        - Architecture
+        - Digest
+        - NodeID
+      description: A Debian package that a manager keeps for an upgrade. The digest is its SHA-256.
+    PasskeyRequest:
+      type: object
+      properties:
+        Name:
+          type: string
+        Response:
+          description: The browser's `PublicKeyCredential`, as JSON text.
+          type: string
+    PreviewOptions:
+      type: object
+      properties:
+        Pattern:
+          type: string
+          description: For names of branches. `*` matches slashes too.
+        Domain:
+          type: string
+          description: Such as `*.test.example.org`.
+        Limit:
+          type: integer
+          format: int64
+        SleepMs:
+          type: integer
+          description: After this time without a request, a preview stops. After the other one, it is removed.
+          format: int64
+        ExpireMs:
+          type: integer
+          format: int64
+        DataFrom:
+          type: string
+          description: A stack whose volumes each new preview gets a copy of.
+        MemoryBytes:
+          type: integer
+          description: The most that each task of a preview may use.
+          format: int64
+      required:
+        - Pattern
+        - Domain
+        - Limit
+        - SleepMs
+        - ExpireMs
+        - DataFrom
+        - MemoryBytes
+    ProbeReply:
+      type: object
+      properties:
+        Hostname:
+          type: string
+          description: Of the manager that has tried the ports.
+        Blocked:
+          type: array
+          items:
+            type: string
+          description: Only TCP ports.
+      required:
+        - Hostname
+        - Blocked
+    Problem:
+      type: object
+      properties:
+        ID:
+          type: string
+          description: The same for as long as the problem lasts, and on every manager.
+        Kind:
+          $ref: "#/components/schemas/ProblemKind"
+        Severity:
+          type: string
+          enum:
+            - critical
+            - warning
+          description: "`critical`: something does not work now. `warning`: it works, but is at risk or not as it was deployed."
+        Subject:
+          $ref: "#/components/schemas/ProblemSubject"
+        Stack:
+          type: string
+          description: The subject's stack, or ''.
+        Message:
+          type: string
+          description: "One sentence: what is wrong, and why."
+        Advice:
+          type: string
+          description: "One sentence: what to do. Commands are in double quotes."
+        Services:
+          type: array
+          items:
+            type: string
+          description: The names of the services that lack tasks because of this problem.
+        Since:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+          description: Null if the cluster has not recorded when it began.
+      required:
+        - ID
+        - Kind
+        - Severity
+        - Subject
+        - Stack
+        - Message
+        - Advice
+        - Services
+        - Since
+      description: One cause, with its effects. The texts may quote containers and nodes, without control characters.
+    ProblemKind:
+      type: string
+      enum:
+        - no-majority
+        - majority-at-risk
+        - node-down
+        - node-fault
+        - network
+        - subnet-overlap
+        - disk-full
+        - replicas-missing
+        - crash-loop
+        - out-of-memory
+        - update-paused
+        - job-failed
+        - release-failed
+        - git-unreachable
+        - git-undeployed
+        - git-drift
+        - route-conflict
+        - proxy
+        - route-invalid
+        - route-lost
+        - route-errors
+        - certificate
+        - backup
+        - no-backup
+        - automation-paused
+        - volume
+        - copy-lags
+        - key-expiry
+        - alert-undelivered
+        - maintenance
+    ProblemSubject:
+      type: object
+      properties:
+        Type:
+          type: string
+          enum:
+            - cluster
+            - node
+            - stack
+            - service
+            - network
+            - volume
+            - domain
+            - alert
+            - user
+        ID:
+          type: string
+          description: "'' if the subject has no id."
+        Name:
+          type: string
+      required:
+        - Type
+        - ID
+        - Name
+    RebootReply:
+      type: object
+      properties:
+        ID:
+          type: string
+          description: "'' if nothing was started."
+        Nodes:
+          type: array
+          items:
+            type: object
+            properties:
+              ID:
+                type: string
+              Hostname:
+                type: string
+              Interruptions:
+                type: array
+                items:
+                  type: object
+                  properties:
+                    Service:
+                      type: string
+                    Effect:
+                      type: string
+                  required:
+                    - Service
+                    - Effect
+                description: "`Service` is '' if the managers lose their majority."
+            required:
+              - ID
+              - Hostname
+              - Interruptions
+      required:
+        - ID
+        - Nodes
+      description: The interruptions hold as long as nothing else changes.
+    RecoveryMessage:
+      type: object
+      properties:
+        Restored:
+          type: string
+        Warning:
+          type: string
+        Missing:
+          description: Something that has a backup was not restored.
+          type: string
+      description: One step of restoring a cluster. Each has one field.
+    Release:
+      type: object
+      properties:
+        Stack:
+          type: string
+        Number:
+          type: integer
+          description: Counts from 1 for each stack.
+          format: int64
+        Origin:
+          type: string
+          enum:
+            - deploy
+            - rollback
+            - services
+          description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
+        RollbackTo:
+          description: For a rollback, the release whose content it has.
+          type: integer
+          format: int64
+        User:
+          type: string
+          description: Empty for the local socket.
+        Commit:
+          type: string
+        CreatedAt:
+          type: string
+          format: date-time
+        EndedAt:
+          type: string
+          format: date-time
+        State:
+          $ref: "#/components/schemas/ReleaseState"
+        Error:
+          description: Why it has failed, in one sentence.
+          type: string
+        FailedTask:
+          description: The task that made it fail. Its log has the details.
+          type: string
+        LastLines:
+          description: The end of that log. It is kept here, because going back may remove the task.
+          type: array
+          items:
+            type: string
+        LostImages:
+          description: Its images that neither a reachable node nor a backup has. A rollback to it would fail.
+          type: array
+          items:
+            type: string
+        Notes:
+          type: array
+          items:
+            type: string
+          description: "Sentences about the result: a database that stays, migrations that have run, too few requests to judge by."
+        Changes:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseChange"
+        Steps:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseStep"
+          description: In their order. Going back adds steps.
+      required:
+        - Stack
+        - Number
+        - Origin
+        - User
+        - CreatedAt
+        - State
+        - Notes
+        - Changes
+        - Steps
+    ReleaseBuild:
+      type: object
+      properties:
+        Context:
+          type: string
+          pattern: ^sha256:[a-f0-9]{64}$
+          description: The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload.
+        Dockerfile:
+          type: string
+          minLength: 1
+          maxLength: 131072
+          description: The text of the Dockerfile.
+        Args:
+          type: object
+          additionalProperties:
+            type: string
+        Target:
+          type: string
+        Labels:
+          type: object
+          additionalProperties:
+            type: string
+        Secrets:
+          description: "For `RUN --mount=type=secret,id=ID`: the data of each ID, in base64. The cluster forgets it after the
+            build."
+          type: object
+          additionalProperties:
+            type: string
+            format: base64
+            contentEncoding: base64
+        RegistryAuth:
+          description: The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`.
+          type: object
+          additionalProperties:
+            type: string
+        ExtraHosts:
+          description: As `host:address`.
+          type: array
+          items:
+            type: string
+        Network:
+          type: string
+          const: none
+        ShmSize:
+          description: In bytes.
+          type: integer
+          minimum: 0
+          format: int64
+        Platform:
+          description: "Such as `linux/arm64`. Default: that of the nodes on which the service can run."
+          type: string
+          pattern: ^linux\/\w+(\/\w+)?$
+        NoCache:
+          type: boolean
+        Pull:
+          type: boolean
+      required:
+        - Context
+        - Dockerfile
+      additionalProperties: false
+    ReleaseChange:
+      type: object
+      properties:
+        Action:
+          type: string
+          enum:
+            - create
+            - update
+            - remove
+            - run
+        Kind:
+          type: string
+          enum:
+            - service
+            - job
+            - network
+            - secret
+            - config
+            - volume
+        Name:
+          type: string
+        Effect:
+          description: What it means for the running stack, such as `replaces its tasks`.
+          type: string
+        Fields:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseFieldChange"
+      required:
+        - Action
+        - Kind
+        - Name
+    ReleaseContent:
+      type: object
+      properties:
+        Sources:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseSource"
+        Specs:
+          type: array
+          items:
+            type: object
+            additionalProperties: {}
+          description: Service specs as the Engine API shows them, with the digests of their images.
+        Inputs:
+          type: object
+          additionalProperties:
+            type: object
+            properties:
+              Build:
+                description: Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image.
+                $ref: "#/components/schemas/ReleaseBuild"
+              Shipped:
+                description: Files and folders of the project, which the tasks get as read-only mounts.
+                maxItems: 100
+                type: array
+                items:
+                  $ref: "#/components/schemas/ShippedPath"
+          description: "By service: the uploaded files from which its images were made."
+      required:
+        - Sources
+        - Specs
+        - Inputs
+      description: Only for users who may read the stack's variables, because files and specs can contain passwords.
+    ReleaseDependency:
+      type: object
+      properties:
+        Service:
+          type: string
+        Condition:
+          default: in-order
+          description: "`in-order` stands for a `depends_on` that is a list of names. It only sets the order of the changes."
+          type: string
+          enum:
+            - in-order
+            - service_started
+            - service_healthy
+            - service_completed_successfully
+        Required:
+          default: true
+          description: When false, the release continues if the dependency fails.
+          type: boolean
+      required:
+        - Service
+    ReleaseFieldChange:
+      type: object
+      properties:
+        Field:
+          type: string
+          description: The key of the Compose file if it has a common one, and otherwise the field of the API.
+        Before:
+          description: Missing if the field is added. The values of variables are never shown.
+          type: string
+        After:
+          description: Missing if the field is removed.
+          type: string
+      required:
+        - Field
+    ReleaseFile:
+      type: object
+      properties:
+        Name:
+          type: string
+        External:
+          default: false
+          type: boolean
+        Labels:
+          default: {}
+          type: object
+          additionalProperties:
+            type: string
+        Data:
+          description: Base64. If it is missing, the current data is kept. No route returns the data of a secret.
+          type: string
+        Templating:
+          type: object
+          properties:
+            Name:
+              type: string
+          required:
+            - Name
+        Driver:
+          type: object
+          additionalProperties: {}
+      required:
+        - Name
+      description: A secret or a config.
+    ReleaseNetwork:
+      type: object
+      properties:
+        Name:
+          type: string
+        External:
+          default: false
+          description: An external network must exist, and is never changed.
+          type: boolean
+        Request:
+          default: {}
+          description: The body of `POST /networks/create`.
+          type: object
+          additionalProperties: {}
+      required:
+        - Name
+    ReleasePlan:
+      type: object
+      properties:
+        Digest:
+          type: string
+        Changes:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseChange"
+          description: Empty if nothing would change.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: Sentences for the user, such as that a service is no longer in the file.
+        Questions:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseQuestion"
+      required:
+        - Digest
+        - Changes
+        - Warnings
+        - Questions
+      description: "What a release would do. A release that would be refused has no plan: the route answers with the refusal."
+    ReleaseQuestion:
+      type: object
+      properties:
+        ID:
+          type: string
+        Text:
+          type: string
+          description: Says what would happen, and why that may be wrong.
+      required:
+        - ID
+        - Text
+      description: Something that the release does only if the user insists, such as starting an older database on newer files.
+    ReleaseService:
+      type: object
+      properties:
+        Spec:
+          type: object
+          additionalProperties: {}
+          description: The body of `POST /services/create`. It names secrets, configs and networks without their ids. A job of the
+            release, such as a migration, has the mode `ReplicatedJob`.
+        DependsOn:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseDependency"
+        PreStart:
+          description: "Compose's `pre_start`: specs of jobs that run one after another, before this service is created or changed."
+          type: array
+          items:
+            type: object
+            additionalProperties: {}
+        Build:
+          description: Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image.
+          $ref: "#/components/schemas/ReleaseBuild"
+        Shipped:
+          description: Files and folders of the project, which the tasks get as read-only mounts.
+          maxItems: 100
+          type: array
+          items:
+            $ref: "#/components/schemas/ShippedPath"
+      required:
+        - Spec
+    ReleaseSource:
+      type: object
+      properties:
+        Name:
+          type: string
+          description: The path below the project's folder.
+        Text:
+          type: string
+      required:
+        - Name
+        - Text
+    ReleaseState:
+      type: string
+      enum:
+        - running
+        - reverting
+        - complete
+        - failed
+        - cancelled
+      description: "`running` and `reverting` are the states of a release in progress. The others are final."
+    ReleaseStep:
+      type: object
+      properties:
+        Kind:
+          type: string
+          enum:
+            - build
+            - distribute
+            - copy
+            - job
+            - update
+            - remove
+            - watch
+            - revert
+        Name:
+          type: string
+          description: The service; empty for a step of the whole stack.
+        State:
+          type: string
+          enum:
+            - pending
+            - running
+            - done
+            - failed
+            - skipped
+        Progress:
+          description: "How far it is, or what it waits for: `2 of 3 tasks run`."
+          type: string
+      required:
+        - Kind
+        - Name
+        - State
+    ResourceAmounts:
+      type: object
+      properties:
+        Cpu:
+          type: number
+        Memory:
+          type: number
+      required:
+        - Cpu
+        - Memory
+      description: Processors, and bytes of memory.
+    RestoreTestResult:
+      type: object
+      properties:
+        Time:
+          type: string
+          format: date-time
+        Kind:
+          type: string
+          description: "`files` were restored, a `service` started on them, or a `dump` was read."
+        Error:
+          type: string
+          description: "'' if it has passed."
+      required:
+        - Time
+        - Kind
+        - Error
+    RestoredVolume:
+      type: object
+      properties:
+        Name:
+          type: string
+        Node:
+          type: string
+        Time:
+          type: string
+          format: date-time
+        KeptAs:
+          type: string
+          description: The volume that has the replaced data, or ''.
+        Stack:
+          type: string
+          description: The stack that owns the volume, or ''.
+      required:
+        - Name
+        - Node
+        - Time
+        - KeptAs
+        - Stack
+    SentRelease:
+      type: object
+      properties:
+        Confirmed:
+          description: The `ID` of each of the plan's `Questions` to which the user has said yes. A release with an open one is
+            refused.
+          type: array
+          items:
+            type: string
+        PlanDigest:
+          description: The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another.
+          type: string
+        TimeoutMs:
+          description: "After this time the release fails, and goes back. Default: 30 minutes."
+          type: integer
+          format: int64
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseService"
+        Networks:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseNetwork"
+        Secrets:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseFile"
+        Configs:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseFile"
+        Sources:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseSource"
+          description: The Compose files as they were written. The cluster keeps them for people, and never interprets them.
+        Commit:
+          description: The commit of the project, with `-dirty` if files differ from it.
+          type: string
+        Prune:
+          description: Whether to remove the stack's objects that the request does not have. Volumes are never removed.
+          type: boolean
+        ResolveImage:
+          description: "When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`."
+          type: string
+          enum:
+            - always
+            - changed
+            - never
+        RegistryAuth:
+          description: The value of the header X-Registry-Auth for each image that needs one.
+          type: object
+          additionalProperties:
+            type: string
+        DataFrom:
+          description: A stack from which the volumes of this new stack are filled.
+          type: string
+        DataChecks:
+          maxItems: 200
+          type: array
+          items:
+            $ref: "#/components/schemas/DataCheck"
+        RollbackTo:
+          type: integer
+          description: The number of a release, or 0 for the newest complete one that differs from what runs.
+          format: int64
+        OlderDatabases:
+          description: Whether known databases get the images of that release too. By default, they never get an older one.
+          type: boolean
+      description: Has either `Services`, with the rest of the stack, or `RollbackTo`.
+    Series:
+      type: object
+      properties:
+        ID:
+          type: string
+          description: The id of the node or service. Otherwise the name. The successive tasks of a slot share a series.
+        Name:
+          type: string
+          description: Such as `worker1`, `shop_web`, `shop_web.2`, or `shop_web/router` for a route.
+        Values:
+          type: object
+          propertyNames:
+            type: string
+            enum:
+              - Cpu
+              - Memory
+              - DiskRead
+              - DiskWrite
+              - NetworkIn
+              - NetworkOut
+              - Restarts
+              - DiskUsed
+              - DiskSize
+              - Requests
+              - Errors
+              - LatencyP50
+              - LatencyP95
+              - LatencyP99
+          additionalProperties:
+            type: array
+            items:
+              type:
+                - number
+                - "null"
+          description: One value for each step; null where nothing was measured. A metric without any value is absent.
+      required:
+        - ID
+        - Name
+        - Values
+    ServiceUsage:
+      type: object
+      properties:
+        ID:
+          type: string
+        Name:
+          type: string
+        Used:
+          description: The sums over its running tasks and its routes.
+          $ref: "#/components/schemas/Usage"
+        Reserved:
+          $ref: "#/components/schemas/ResourceAmounts"
+        Limit:
+          description: 0 means no limit.
+          $ref: "#/components/schemas/ResourceAmounts"
+        Tasks:
+          type: integer
+          format: int64
+      required:
+        - ID
+        - Name
+        - Used
+        - Reserved
+        - Limit
+        - Tasks
+    ServiceVersion:
+      type: object
+      properties:
+        Number:
+          type: integer
+          description: Counts from 1.
+          format: int64
+        Time:
+          type: string
+          format: date-time
+        User:
+          type: string
+          description: Empty for the cluster's own actions, and for clients of a manager's socket.
+        Cause:
+          type: string
+          description: Such as "created", "updated", "image updated automatically" or "rolled back to version 3".
+        Image:
+          type: string
+        Current:
+          type: boolean
+        Changes:
+          type: array
+          items:
+            $ref: "#/components/schemas/FieldChange"
+          description: Compared with the version before. Empty for the oldest one.
+        RollbackChanges:
+          type: array
+          items:
+            $ref: "#/components/schemas/FieldChange"
+          description: What a rollback to this version would change now.
+      required:
+        - Number
+        - Time
+        - User
+        - Cause
+        - Image
+        - Current
+        - Changes
+        - RollbackChanges
+      description: Scaling and restarts do not make a version. A rollback makes a new one.
+    ShippedPath:
+      type: object
+      properties:
+        Context:
+          type: string
+          pattern: ^sha256:[a-f0-9]{64}$
+          description: As `ReleaseBuild.Context`.
+        Subpath:
+          type: string
+          description: The path in that tree; empty for all of it.
+        Target:
+          type: string
+          description: The path in the container.
+      required:
+        - Context
+        - Subpath
+        - Target
+      additionalProperties: false
+    StackGit:
+      type: object
+      properties:
+        Stack:
+          type: string
+        URL:
+          type: string
+          description: Without the branch.
+        Branch:
+          type: string
+          description: Empty until the server has named its default branch.
+        Files:
+          type: array
+          items:
+            type: string
+        AdminRights:
+          type: boolean
+        HasToken:
+          type: boolean
+        Registries:
+          type: array
+          items:
+            type: string
+          description: The domains for which it has a login.
+        DeployKey:
+          description: The public key, for SSH.
+          type: string
+        HostKey:
+          description: The fingerprint of the pinned key.
+          type: string
+        WebhookPath:
+          description: Only for those who may deploy the stack.
+          type: string
+        Error:
+          description: Why the repository cannot be read.
+          type: string
+        StatusError:
+          description: Why the forge has refused the last commit status.
+          type: string
+        Paused:
+          description: The cluster was restored, and reads no repository until `essaim backup resume`.
+          type: boolean
+        Drift:
+          type: array
+          items:
+            type: string
+          description: The services that somebody has changed by hand since the last release from git.
+        Previews:
+          $ref: "#/components/schemas/PreviewOptions"
+        Branches:
+          type: array
+          items:
+            $ref: "#/components/schemas/FollowedBranch"
+          description: The stack's own branch comes first, once the repository was read.
+      required:
+        - Stack
+        - URL
+        - Branch
+        - Files
+        - AdminRights
+        - HasToken
+        - Registries
+        - Drift
+        - Branches
+    StackGitUpdate:
+      type: object
+      properties:
+        URL:
+          description: "`https://…`, `ssh://…` or `git@host:path`, with an optional `#branch`. Another address drops all
+            credentials."
+          type: string
+        Files:
+          description: Paths of Compose files in the repository. By default, the usual file at its top.
+          type: array
+          items:
+            type: string
+        Token:
+          description: "`TOKEN` or `USER:TOKEN`. No route returns it."
+          type: string
+        RegistryAuth:
+          description: Values of the header X-Registry-Auth, by domain. No route returns them.
+          type: object
+          additionalProperties:
+            type: string
+        HostKey:
+          description: Such as `ssh-ed25519 AAAA…`. Without one, the first key that the server shows is pinned.
+          type: string
+        CA:
+          description: Roots for the server's certificate, as PEM.
+          type: string
+        WebURL:
+          description: The repository's page, if commit statuses cannot go to the host of `URL`.
+          type: string
+        AdminRights:
+          description: Releases get an admin's rights. So does whoever can push to the branch.
+          type: boolean
+        Previews:
+          description: An empty `Pattern` removes all previews.
+          type: object
+          properties:
+            Pattern:
+              type: string
+              description: For names of branches. `*` matches slashes too.
+            Domain:
+              type: string
+              description: Such as `*.test.example.org`.
+            Limit:
+              type: integer
+              format: int64
+            SleepMs:
+              type: integer
+              description: After this time without a request, a preview stops. After the other one, it is removed.
+              format: int64
+            ExpireMs:
+              type: integer
+              format: int64
+            DataFrom:
+              type: string
+              description: A stack whose volumes each new preview gets a copy of.
+            MemoryBytes:
+              type: integer
+              description: The most that each task of a preview may use.
+              format: int64
+          additionalProperties: false
+        Redeploy:
+          description: Deploys the newest commit of the stack or preview, also if it was deployed before.
+          type: boolean
+        Confirmed:
+          description: As in the request for a release, but for the next release only.
+          maxItems: 10
+          type: array
+          items:
+            type: string
+            maxLength: 200
+        RotateWebhook:
+          type: boolean
+      additionalProperties: false
+      description: A field that is absent keeps its value. An empty text removes it.
+    StackSpecs:
+      type: object
+      properties:
+        Specs:
+          type: array
+          items:
+            type: object
+            additionalProperties: {}
+          description: Those of the stack's services; none for a new stack.
+        EarlierSpecs:
+          type: array
+          items:
+            type: object
+            additionalProperties: {}
+          description: Those of its kept releases.
+        Volumes:
+          type: array
+          items:
+            type: string
+          description: The names of the stack's volumes, which outlive its services.
+        Networks:
+          type: array
+          items:
+            type: object
+            properties:
+              Id:
+                type: string
+              Name:
+                type: string
+              Driver:
+                type: string
+            required:
+              - Id
+              - Name
+              - Driver
+          description: All networks of the cluster that the user sees.
+      required:
+        - Specs
+        - EarlierSpecs
+        - Volumes
+        - Networks
+      description: What a client has to know to give a Compose file the meaning with which the stack runs.
+    StackVariablesBody:
+      type: object
+      properties:
+        Variables:
+          type: object
+          additionalProperties:
+            type: string
+      required:
+        - Variables
+    StackVariablesUpdate:
+      type: object
+      properties:
+        Set:
+          type: object
+          additionalProperties:
+            type: string
+        Remove:
+          type: array
+          items:
+            type: string
+      additionalProperties: false
+      description: Other variables stay as they are.
+    SwarmVolume:
+      type: object
+      properties:
+        ID:
+          type: string
+        Name:
+          type: string
+        Driver:
+          type: string
+        Options:
+          type: object
+          additionalProperties:
+            type: string
+        Labels:
+          type: object
+          additionalProperties:
+            type: string
+        CreatedAt:
+          type: string
+          format: date-time
+        NodeID:
+          type: string
+        Node:
+          type: string
+          description: The node's hostname.
+        Size:
+          type: integer
+          description: Disk space in bytes, as last measured. -1 when it is not known.
+          format: int64
+        Generation:
+          type: integer
+          description: Rises when the node has seen changed files. A disk that is set back to a lower one is noticed.
+          format: int64
+        Users:
+          type: array
+          items:
+            type: string
+          description: The slots whose data it is, such as `db.1`.
+        InUse:
+          type: boolean
+          description: False if no service and no container needs it.
+        Status:
+          type: string
+          description: What it is doing, or what is wrong with it. '' if there is nothing to say.
+        Backup:
+          type: string
+          description: The state of its backups. '' without backups.
+        MustMove:
+          type: boolean
+          description: A drain or a constraint requires it on another node.
+        Unmovable:
+          type: string
+          description: Why it stays, although it must move. '' otherwise.
+        Operation:
+          anyOf:
+            - type: object
+              properties:
+                ID:
+                  type: string
+                NodeID:
+                  type: string
+              required:
+                - ID
+                - NodeID
+            - type: "null"
+          description: The move or other operation that is in progress.
+        Arriving:
+          type: boolean
+          description: An operation has succeeded, and the node has not yet reported the new data. No other operation can start.
+        Failures:
+          type: array
+          items:
+            type: object
+            properties:
+              OperationID:
+                type: string
+              Reason:
+                type: string
+            required:
+              - OperationID
+              - Reason
+          description: Operations that have ended without a change since the last successful one.
+        Replication:
+          description: Only for the driver `replicated`.
+          $ref: "#/components/schemas/VolumeReplication"
+      required:
+        - ID
+        - Name
+        - Driver
+        - Options
+        - Labels
+        - CreatedAt
+        - NodeID
+        - Node
+        - Size
+        - Generation
+        - Users
+        - InUse
+        - Status
+        - Backup
+        - MustMove
+        - Unmovable
+        - Operation
+        - Arriving
+        - Failures
+      description: A volume as the swarm knows it.
+    TaskForecast:
+      type: object
+      properties:
+        Name:
+          type: string
+          description: "`shop_db.1`; the service's name for a global service."
+        Service:
+          type: string
+        Outcome:
+          type: string
+          enum:
+            - moves
+            - waits
+            - ends
+          description: "`waits`: the service lacks this replica until something changes. `ends`: no replacement is wanted."
+        Node:
+          type: string
+          description: The hostname of the node that it moves to; otherwise ''.
+        Reason:
+          type: string
+          description: Why it waits or ends; otherwise ''.
+      required:
+        - Name
+        - Service
+        - Outcome
+        - Node
+        - Reason
+    TaskUsage:
+      type: object
+      properties:
+        ID:
+          type: string
+        Name:
+          type: string
+        Used:
+          description: The sums over its running tasks and its routes.
+          $ref: "#/components/schemas/Usage"
+        Reserved:
+          $ref: "#/components/schemas/ResourceAmounts"
+        Limit:
+          description: 0 means no limit.
+          $ref: "#/components/schemas/ResourceAmounts"
+        ServiceID:
+          type: string
+        NodeID:
+          type: string
+      required:
+        - ID
+        - Name
+        - Used
+        - Reserved
+        - Limit
+        - ServiceID
+        - NodeID
+    TraceStep:
+      type: object
+      properties:
+        Step:
+          type: string
+        Result:
+          type: string
+          enum:
+            - ok
+            - warning
+            - failed
+        Detail:
+          type: string
+      required:
+        - Step
+        - Result
+        - Detail
+    Usage:
+      type: object
+      propertyNames:
+        type: string
+        enum:
+          - Cpu
+          - Memory
+          - DiskRead
+          - DiskWrite
+          - NetworkIn
+          - NetworkOut
+          - Restarts
+          - DiskUsed
+          - DiskSize
+          - Requests
+          - Errors
+          - LatencyP50
+          - LatencyP95
+          - LatencyP99
+      additionalProperties:
+        type: number
+      description: The last 10 seconds. A metric is absent if it was not measured. `Restarts` covers the last hour.
+    UserCertificateReply:
+      type: object
+      properties:
+        Certificate:
+          type: string
+        CA:
+          type: string
+        Expires:
+          type: string
+          format: date-time
+        LastDate:
+          description: The user can renew it until then. Earlier versions do not send it.
+          type: string
+          format: date-time
+        Address:
+          type: string
+          description: "`host:port` at which the client reaches the API."
+      required:
+        - Certificate
+        - CA
+        - Expires
+        - Address
+    UserCertificateRequest:
+      type: object
+      properties:
+        PublicKey:
+          description: An ECDSA P-256 key as PEM.
+          type: string
+        ValidSeconds:
+          description: "Default: 365 days."
+          type: integer
+          format: int64
+        KeepOld:
+          description: The user's earlier certificates stay valid.
+          type: boolean
+        Name:
+          description: "The name of the key. Default: `file`."
+          type: string
+        RenewableSeconds:
+          description: "For how long the user may renew it. Default: two years, but not at all if `ValidSeconds` is given."
+          type: integer
+          format: int64
+    UserJson:
+      type: object
+      properties:
+        ID:
+          type: string
+        Version:
+          type: object
+          properties:
+            Index:
+              type: integer
+              format: int64
+          required:
+            - Index
+        Spec:
+          type: object
+          properties:
+            Name:
+              type: string
+            Role:
+              description: "`viewer`, `deployer` or `admin`."
+              type: string
+            Grants:
+              description: What the user may use, as the flags of `essaim user add` give it.
+              type: object
+              properties:
+                Stacks:
+                  type: array
+                  items:
+                    type: string
+                ViewedStacks:
+                  type: array
+                  items:
+                    type: string
+                Domains:
+                  type: array
+                  items:
+                    type: string
+                Ports:
+                  type: array
+                  items:
+                    type: string
+                Networks:
+                  type: array
+                  items:
+                    type: string
+                Secrets:
+                  type: array
+                  items:
+                    type: string
+                Configs:
+                  type: array
+                  items:
+                    type: string
+                Volumes:
+                  type: array
+                  items:
+                    type: string
+                Middlewares:
+                  type: array
+                  items:
+                    type: string
+                HostFolders:
+                  type: array
+                  items:
+                    type: string
+                Registries:
+                  type: array
+                  items:
+                    type: string
+                Images:
+                  type: array
+                  items:
+                    type: string
+            Limits:
+              type: object
+              properties:
+                MemoryBytes:
+                  type: integer
+                  format: int64
+                NanoCPUs:
+                  type: integer
+                  format: int64
+                Tasks:
+                  type: integer
+                  format: int64
+                ImageBytes:
+                  type: integer
+                  description: For `docker load`, on each manager.
+                  format: int64
+                WorkersOnly:
+                  description: Keeps the tasks off the managers.
+                  type: boolean
+          required:
+            - Name
+            - Role
+            - Grants
+            - Limits
+        Certificates:
+          type: array
+          items:
+            type: object
+            properties:
+              Fingerprint:
+                type: string
+              Expires:
+                type: string
+                format: date-time
+            required:
+              - Fingerprint
+              - Expires
+      required:
+        - ID
+        - Version
+        - Spec
+        - Certificates
+    UserKey:
+      type: object
+      properties:
+        ID:
+          type: string
+        User:
+          type: string
+        Kind:
+          type: string
+          enum:
+            - key
+            - passkey
+            - link
+          description: A `link` is one for `essaim login` that nobody has used yet.
+        Name:
+          type: string
+        Created:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+          description: Null if an earlier version has made it.
+        LastUsed:
+          anyOf:
+            - type: string
+              format: date-time
+            - type: "null"
+          description: Up to ten minutes too early.
+        Expires:
+          type: string
+          format: date-time
+        LastDate:
+          type: string
+          format: date-time
+          description: Its user can renew it until then.
+        MadeWith:
+          type: array
+          items:
+            type: string
+          description: The IDs of the keys, sessions and other users that have led to it.
+        Current:
+          type: boolean
+          description: True for the key of this request.
+      required:
+        - ID
+        - User
+        - Kind
+        - Name
+        - Created
+        - LastUsed
+        - Expires
+        - LastDate
+        - MadeWith
+        - Current
+    UserRemoval:
+      type: object
+      properties:
+        Removed:
+          type: array
+          items:
+            type: string
+          description: What the user has made for others, and has ended with it.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: What the user may still know, and how to replace it.
+      required:
+        - Removed
+        - Warnings
+    UserSpecJson:
+      type: object
+      properties:
+        Name:
+          type: string
+        Role:
+          description: "`viewer`, `deployer` or `admin`."
+          type: string
+        Grants:
+          description: What the user may use, as the flags of `essaim user add` give it.
+          type: object
+          properties:
+            Stacks:
+              type: array
+              items:
+                type: string
+            ViewedStacks:
+              type: array
+              items:
+                type: string
+            Domains:
+              type: array
+              items:
+                type: string
+            Ports:
+              type: array
+              items:
+                type: string
+            Networks:
+              type: array
+              items:
+                type: string
+            Secrets:
+              type: array
+              items:
+                type: string
+            Configs:
+              type: array
+              items:
+                type: string
+            Volumes:
+              type: array
+              items:
+                type: string
+            Middlewares:
+              type: array
+              items:
+                type: string
+            HostFolders:
+              type: array
+              items:
+                type: string
+            Registries:
+              type: array
+              items:
+                type: string
+            Images:
+              type: array
+              items:
+                type: string
+        Limits:
+          type: object
+          properties:
+            MemoryBytes:
+              type: integer
+              format: int64
+            NanoCPUs:
+              type: integer
+              format: int64
+            Tasks:
+              type: integer
+              format: int64
+            ImageBytes:
+              type: integer
+              description: For `docker load`, on each manager.
+              format: int64
+            WorkersOnly:
+              description: Keeps the tasks off the managers.
+              type: boolean
+    VolumeForecast:
+      type: object
+      properties:
+        Name:
+          type: string
+        Size:
+          type: integer
+          description: In bytes; -1 if it was not measured yet.
+          format: int64
+        Outcome:
+          type: string
+          enum:
+            - moves
+            - fails-over
+            - stays
+          description: "`fails-over`: a copy takes over, and the newest changes may be lost."
+        Node:
+          type: string
+          description: The hostname of its next owner; '' if it stays.
+        Reason:
+          type: string
+          description: Why it stays; otherwise ''.
+      required:
+        - Name
+        - Size
+        - Outcome
+        - Node
+        - Reason
+    VolumeReplication:
+      type: object
+      properties:
+        Copies:
+          type: array
+          items:
+            type: object
+            properties:
+              NodeID:
+                type: string
+              Node:
+                type: string
+              Current:
+                type: boolean
+                description: It is at most `max-lag` behind.
+              LagSeconds:
+                type: integer
+                description: How far it is behind. -1 if that is unknown, also in a stale read that a follower answers.
+                format: int64
+              MayTakeOver:
+                type: boolean
+                description: It takes over by itself if the volume's node fails.
+            required:
+              - NodeID
+              - Node
+              - Current
+              - LagSeconds
+              - MayTakeOver
+        ForcedNodeID:
+          type: string
+          description: The node that a user has told to take over; '' if there is none.
+        LastFailover:
+          anyOf:
+            - type: object
+              properties:
+                Message:
+                  type: string
+                LostSeconds:
+                  type: integer
+                  description: Changes of so long may be lost if the old node has stopped.
+                  format: int64
+                MostLostSeconds:
+                  type: integer
+                  description: The same if it has only lost its network.
+                  format: int64
+              required:
+                - Message
+                - LostSeconds
+                - MostLostSeconds
+            - type: "null"
+          description: Null unless the volume came to its node by a failover. The figures are -1 if they are unknown.
+      required:
+        - Copies
+        - ForcedNodeID
+        - LastFailover
+    VolumeRestoreRequest:
+      type: object
+      properties:
+        Volumes:
+          description: NAME, NAME@NODE or the id of each volume. They are replaced together.
+          type: array
+          items:
+            type: string
+        At:
+          description: The newest backup up to this time is used.
+          type: string
+        As:
+          description: The name of a new volume to restore into.
+          type: string
+        Node:
+          description: The node that gets the data.
+          type: string
+        Stack:
+          description: The stack that owns the new volume. By default, its name decides.
+          type: string
+    VolumeUpdate:
+      type: object
+      properties:
+        Driver:
+          description: "`local` or `replicated`."
+          type: string
+        Options:
+          type: object
+          additionalProperties:
+            type: string
+        AcceptOlderData:
+          description: Lets tasks start although the node's disk was set back to older data.
+          type: boolean
+      description: A field that is absent keeps its value.

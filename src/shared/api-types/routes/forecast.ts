@@ -1,0 +1,49 @@
+/** Answers to "what would happen if". */
+import * as z from 'zod/mini'
+import { FLAG, INTEGER, TEXT, type Infer, type RouteTable } from './declaration.ts'
+
+/** `drain`: the node's availability becomes `drain`. `failure`: the node goes down without warning. */
+export const NodeEvent = z.enum(['drain', 'failure'])
+export type NodeEvent = Infer<typeof NodeEvent>
+
+export const TaskForecast = z.object({
+  /** `shop_db.1`; the service's name for a global service. */
+  Name: TEXT,
+  Service: TEXT,
+  /** `waits`: the service lacks this replica until something changes. `ends`: no replacement is wanted. */
+  Outcome: z.enum(['moves', 'waits', 'ends']),
+  /** The hostname of the node that it moves to; otherwise ''. */
+  Node: TEXT,
+  /** Why it waits or ends; otherwise ''. */
+  Reason: TEXT,
+})
+export type TaskForecast = Infer<typeof TaskForecast>
+
+export const VolumeForecast = z.object({
+  Name: TEXT,
+  /** In bytes; -1 if it was not measured yet. */
+  Size: INTEGER,
+  /** `fails-over`: a copy takes over, and the newest changes may be lost. */
+  Outcome: z.enum(['moves', 'fails-over', 'stays']),
+  /** The hostname of its next owner; '' if it stays. */
+  Node: TEXT,
+  /** Why it stays; otherwise ''. */
+  Reason: TEXT,
+})
+export type VolumeForecast = Infer<typeof VolumeForecast>
+
+/** It holds as long as nothing else changes. */
+export const NodeForecast = z.object({
+  /** False if the other managers have no majority without this node. After a failure, nothing is replaced then. */
+  KeepsMajority: FLAG,
+  /** The tasks that are meant to run on the node. */
+  Tasks: z.array(TaskForecast),
+  /** The volumes that the node owns. */
+  Volumes: z.array(VolumeForecast),
+})
+export type NodeForecast = Infer<typeof NodeForecast>
+
+export const FORECAST_ROUTES = {
+  /** Says what a drain or a failure of a node would do, and changes nothing. */
+  'GET /nodes/{id}/forecast': { role: 'admin', query: z.object({ event: NodeEvent }), reply: NodeForecast },
+} satisfies RouteTable

@@ -1,0 +1,311 @@
+/** Stacks and their releases. See docs/design/releases.md. */
+import * as z from 'zod/mini'
+import { FLAG, INTEGER, JSON_OBJECT, TEXT, TEXT_MAP, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+
+/** The inputs of all builds of a release are one entry of the Raft log. */
+const MAX_DOCKERFILE_LENGTH = 128 << 10
+const MAX_SHIPPED_PATHS = 100
+/** They must fit into one call to a node. */
+const MAX_DATA_CHECKS = 200
+
+const TREE = TEXT.check(z.regex(/^sha256:[a-f0-9]{64}$/, 'must be the digest of an uploaded tree of files'))
+const RELEASE_PARAMS = z.object({ number: INTEGER.check(z.minimum(0)) })
+
+/** What a client has to know to give a Compose file the meaning with which the stack runs. */
+export const StackSpecs = z.object({
+  /** Those of the stack's services; none for a new stack. */
+  Specs: z.array(JSON_OBJECT),
+  /** Those of its kept releases. */
+  EarlierSpecs: z.array(JSON_OBJECT),
+  /** The names of the stack's volumes, which outlive its services. */
+  Volumes: TEXTS,
+  /** All networks of the cluster that the user sees. */
+  Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT })),
+})
+export type StackSpecs = Infer<typeof StackSpecs>
+
+export const ReleaseOptions = z.object({
+  /** The `ID` of each of the plan's `Questions` to which the user has said yes. A release with an open one is refused. */
+  Confirmed: z.optional(TEXTS),
+  /** The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another. */
+  PlanDigest: z.optional(TEXT),
+  /** After this time the release fails, and goes back. Default: 30 minutes. */
+  TimeoutMs: z.optional(INTEGER),
+})
+export type ReleaseOptions = Infer<typeof ReleaseOptions>
+
+export const ReleaseDependency = z.object({
+  Service: TEXT,
+  /** `in-order` stands for a `depends_on` that is a list of names. It only sets the order of the changes. */
+  Condition: z._default(
+    z.enum(['in-order', 'service_started', 'service_healthy', 'service_completed_successfully']),
+    'in-order',
+  ),
+  /** When false, the release continues if the dependency fails. */
+  Required: z._default(FLAG, true),
+})
+export type ReleaseDependency = Infer<typeof ReleaseDependency>
+
+export const ReleaseBuild = z.strictObject({
+  /** The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload. */
+  Context: TREE,
+  /** The text of the Dockerfile. */
+  Dockerfile: TEXT.check(z.minLength(1), z.maxLength(MAX_DOCKERFILE_LENGTH, 'is longer than 128 KiB')),
+  Args: z.optional(TEXT_MAP),
+  Target: z.optional(TEXT),
+  Labels: z.optional(TEXT_MAP),
+  /** For `RUN --mount=type=secret,id=ID`: the data of each ID, in base64. The cluster forgets it after the build. */
+  Secrets: z.optional(z.record(TEXT, z.base64('must be base64'))),
+  /** The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`. */
+  RegistryAuth: z.optional(TEXT_MAP),
+  /** As `host:address`. */
+  ExtraHosts: z.optional(TEXTS),
+  Network: z.optional(z.literal('none')),
+  /** In bytes. */
+  ShmSize: z.optional(INTEGER.check(z.minimum(0))),
+  /** Such as `linux/arm64`. Default: that of the nodes on which the service can run. */
+  Platform: z.optional(TEXT.check(z.regex(/^linux\/\w+(\/\w+)?$/, 'must be a platform such as linux/arm64'))),
+  NoCache: z.optional(FLAG),
+  Pull: z.optional(FLAG),
+})
+export type ReleaseBuild = Infer<typeof ReleaseBuild>
+
+export const ShippedPath = z.strictObject({
+  /** As `ReleaseBuild.Context`. */
+  Context: TREE,
+  /** The path in that tree; empty for all of it. */
+  Subpath: TEXT,
+  /** The path in the container. */
+  Target: TEXT,
+})
+export type ShippedPath = Infer<typeof ShippedPath>
+
+export const ReleaseService = z.object({
+  /**
+   * The body of `POST /services/create`. It names secrets, configs and networks without their ids. A job of the release,
+   * such as a migration, has the mode `ReplicatedJob`.
+   */
+  Spec: JSON_OBJECT,
+  DependsOn: z.optional(z.array(ReleaseDependency)),
+  /** Compose's `pre_start`: specs of jobs that run one after another, before this service is created or changed. */
+  PreStart: z.optional(z.array(JSON_OBJECT)),
+  /** Its result replaces the image of `Spec`, and of each step in `PreStart` that has the same image. */
+  Build: z.optional(ReleaseBuild),
+  /** Files and folders of the project, which the tasks get as read-only mounts. */
+  Shipped: z.optional(z.array(ShippedPath).check(z.maxLength(MAX_SHIPPED_PATHS))),
+})
+export type ReleaseService = Infer<typeof ReleaseService>
+
+export const ReleaseNetwork = z.object({
+  Name: TEXT,
+  /** An external network must exist, and is never changed. */
+  External: z._default(FLAG, false),
+  /** The body of `POST /networks/create`. */
+  Request: z._default(JSON_OBJECT, {}),
+})
+export type ReleaseNetwork = Infer<typeof ReleaseNetwork>
+
+/** A secret or a config. */
+export const ReleaseFile = z.object({
+  Name: TEXT,
+  External: z._default(FLAG, false),
+  Labels: z._default(TEXT_MAP, {}),
+  /** Base64. If it is missing, the current data is kept. No route returns the data of a secret. */
+  Data: z.optional(TEXT),
+  Templating: z.optional(z.object({ Name: TEXT })),
+  Driver: z.optional(JSON_OBJECT),
+})
+export type ReleaseFile = Infer<typeof ReleaseFile>
+
+export const ReleaseSource = z.object({
+  /** The path below the project's folder. */
+  Name: TEXT,
+  Text: TEXT,
+})
+export type ReleaseSource = Infer<typeof ReleaseSource>
+
+/** What must be true of the nodes, or a service would start without data that its author expects. */
+export const DataCheck = z.object({
+  /** `volume`: a node has this volume. `no-files`: no node has files at this path, for which a new volume stands. */
+  Kind: z.enum(['volume', 'no-files']),
+  Name: TEXT,
+  /** The start of the refusal, such as a file and a line. */
+  Place: z._default(TEXT, ''),
+})
+export type DataCheck = Infer<typeof DataCheck>
+
+/** The stack as it should be. Names are those in the cluster, so they begin with the stack's name as a rule. */
+export const ReleaseRequest = z.object({
+  ...ReleaseOptions.shape,
+  Services: z.array(ReleaseService),
+  Networks: z.array(ReleaseNetwork),
+  Secrets: z.array(ReleaseFile),
+  Configs: z.array(ReleaseFile),
+  /** The Compose files as they were written. The cluster keeps them for people, and never interprets them. */
+  Sources: z.array(ReleaseSource),
+  /** The commit of the project, with `-dirty` if files differ from it. */
+  Commit: z.optional(TEXT),
+  /** Whether to remove the stack's objects that the request does not have. Volumes are never removed. */
+  Prune: z.optional(FLAG),
+  /** When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`. */
+  ResolveImage: z.optional(z.enum(['always', 'changed', 'never'])),
+  /** The value of the header X-Registry-Auth for each image that needs one. */
+  RegistryAuth: z.optional(TEXT_MAP),
+  /** A stack from which the volumes of this new stack are filled. */
+  DataFrom: z.optional(TEXT),
+  DataChecks: z.optional(z.array(DataCheck).check(z.maxLength(MAX_DATA_CHECKS))),
+})
+export type ReleaseRequest = Infer<typeof ReleaseRequest>
+
+/** Makes a new release with the content of an earlier one. */
+export const RollbackRequest = z.object({
+  ...ReleaseOptions.shape,
+  /** The number of a release, or 0 for the newest complete one that differs from what runs. */
+  RollbackTo: INTEGER,
+  /** Whether known databases get the images of that release too. By default, they never get an older one. */
+  OlderDatabases: z.optional(FLAG),
+})
+export type RollbackRequest = Infer<typeof RollbackRequest>
+
+export const MissingFiles = z.object({
+  /** The digests of the objects that the next pack must have. Empty when the tree is complete. */
+  Missing: TEXTS,
+})
+export type MissingFiles = Infer<typeof MissingFiles>
+
+export const ReleaseFieldChange = z.object({
+  /** The key of the Compose file if it has a common one, and otherwise the field of the API. */
+  Field: TEXT,
+  /** Missing if the field is added. The values of variables are never shown. */
+  Before: z.optional(TEXT),
+  /** Missing if the field is removed. */
+  After: z.optional(TEXT),
+})
+export type ReleaseFieldChange = Infer<typeof ReleaseFieldChange>
+
+export const ReleaseChange = z.object({
+  Action: z.enum(['create', 'update', 'remove', 'run']),
+  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume']),
+  Name: TEXT,
+  /** What it means for the running stack, such as `replaces its tasks`. */
+  Effect: z.optional(TEXT),
+  Fields: z.optional(z.array(ReleaseFieldChange)),
+})
+export type ReleaseChange = Infer<typeof ReleaseChange>
+
+/** Something that the release does only if the user insists, such as starting an older database on newer files. */
+export const ReleaseQuestion = z.object({
+  ID: TEXT,
+  /** Says what would happen, and why that may be wrong. */
+  Text: TEXT,
+})
+export type ReleaseQuestion = Infer<typeof ReleaseQuestion>
+
+/** What a release would do. A release that would be refused has no plan: the route answers with the refusal. */
+export const ReleasePlan = z.object({
+  Digest: TEXT,
+  /** Empty if nothing would change. */
+  Changes: z.array(ReleaseChange),
+  /** Sentences for the user, such as that a service is no longer in the file. */
+  Warnings: TEXTS,
+  Questions: z.array(ReleaseQuestion),
+})
+export type ReleasePlan = Infer<typeof ReleasePlan>
+
+/** `running` and `reverting` are the states of a release in progress. The others are final. */
+export const ReleaseState = z.enum(['running', 'reverting', 'complete', 'failed', 'cancelled'])
+export type ReleaseState = Infer<typeof ReleaseState>
+
+export const ReleaseStep = z.object({
+  Kind: z.enum(['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert']),
+  /** The service; empty for a step of the whole stack. */
+  Name: TEXT,
+  State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),
+  /** How far it is, or what it waits for: `2 of 3 tasks run`. */
+  Progress: z.optional(TEXT),
+})
+export type ReleaseStep = Infer<typeof ReleaseStep>
+
+export const Release = z.object({
+  Stack: TEXT,
+  /** Counts from 1 for each stack. */
+  Number: INTEGER,
+  /** `services` stands for changes of single services, as the stock `docker stack deploy` makes them. */
+  Origin: z.enum(['deploy', 'rollback', 'services']),
+  /** For a rollback, the release whose content it has. */
+  RollbackTo: z.optional(INTEGER),
+  /** Empty for the local socket. */
+  User: TEXT,
+  Commit: z.optional(TEXT),
+  CreatedAt: TIME,
+  EndedAt: z.optional(TIME),
+  State: ReleaseState,
+  /** Why it has failed, in one sentence. */
+  Error: z.optional(TEXT),
+  /** The task that made it fail. Its log has the details. */
+  FailedTask: z.optional(TEXT),
+  /** The end of that log. It is kept here, because going back may remove the task. */
+  LastLines: z.optional(TEXTS),
+  /** Its images that neither a reachable node nor a backup has. A rollback to it would fail. */
+  LostImages: z.optional(TEXTS),
+  /** Sentences about the result: a database that stays, migrations that have run, too few requests to judge by. */
+  Notes: TEXTS,
+  Changes: z.array(ReleaseChange),
+  /** In their order. Going back adds steps. */
+  Steps: z.array(ReleaseStep),
+})
+export type Release = Infer<typeof Release>
+
+export const NewestRelease = z.pick(Release, { Stack: true, Number: true, Origin: true, State: true })
+export type NewestRelease = Infer<typeof NewestRelease>
+
+/** Only for users who may read the stack's variables, because files and specs can contain passwords. */
+export const ReleaseContent = z.object({
+  Sources: z.array(ReleaseSource),
+  /** Service specs as the Engine API shows them, with the digests of their images. */
+  Specs: z.array(JSON_OBJECT),
+  /** By service: the uploaded files from which its images were made. */
+  Inputs: z.record(TEXT, z.pick(ReleaseService, { Build: true, Shipped: true })),
+})
+export type ReleaseContent = Infer<typeof ReleaseContent>
+
+/** Has either `Services`, with the rest of the stack, or `RollbackTo`. */
+export const SentRelease = z.partial(z.object({ ...ReleaseRequest.shape, ...RollbackRequest.shape }))
+export type SentRelease = Infer<typeof SentRelease>
+
+export const RELEASE_ROUTES = {
+  /** Lists the newest release of each stack that has releases. */
+  'GET /stacks': { role: 'viewer', reply: z.array(NewestRelease) },
+  /** Returns the specs with which a stack runs. */
+  'GET /stacks/{name}': { role: 'deployer', reply: StackSpecs },
+  /** Says what a release would do, and changes nothing. */
+  'POST /stacks/{name}/plan': { role: 'deployer', body: SentRelease, reply: ReleasePlan },
+  /** Starts a release or a rollback. */
+  'POST /stacks/{name}/releases': { role: 'deployer', body: SentRelease, status: 201, reply: Release },
+  /** Lists the releases of a stack, newest first. */
+  'GET /stacks/{name}/releases': { role: 'viewer', reply: z.array(Release) },
+  /** Returns a release with its progress. */
+  'GET /stacks/{name}/releases/{number}': { role: 'viewer', params: RELEASE_PARAMS, reply: Release },
+  /** Returns the files and specs of a release. */
+  'GET /stacks/{name}/releases/{number}/content': { role: 'deployer', params: RELEASE_PARAMS, reply: ReleaseContent },
+  /** Returns the output of a release's builds so far. It shows Dockerfiles, which can contain passwords. */
+  'GET /stacks/{name}/releases/{number}/log': {
+    role: 'deployer',
+    params: RELEASE_PARAMS,
+    query: z.object({
+      /** The number of bytes to leave out. */
+      offset: z._default(INTEGER.check(z.minimum(0)), 0),
+    }),
+    download: 'text/plain; charset=utf-8',
+  },
+  /** Cancels a release that is in progress. */
+  'POST /stacks/{name}/releases/{number}/cancel': { role: 'deployer', params: RELEASE_PARAMS, reply: Release },
+  /** Takes one pack of a project's files. Repeat it until nothing is missing. */
+  'POST /stacks/{name}/files/{tree}': {
+    role: 'deployer',
+    long: true,
+    params: z.object({ tree: TREE }),
+    upload: 'application/octet-stream',
+    reply: MissingFiles,
+  },
+} satisfies RouteTable

@@ -1,0 +1,126 @@
+/** Problems and alerts. */
+import * as z from 'zod/mini'
+import { ALERT_FORMATS } from '../status.ts'
+import { FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+
+export const ProblemKind = z.enum([
+  'no-majority',
+  'majority-at-risk',
+  'node-down',
+  'node-fault',
+  'network',
+  'subnet-overlap',
+  'disk-full',
+  'replicas-missing',
+  'crash-loop',
+  'out-of-memory',
+  'update-paused',
+  'job-failed',
+  'release-failed',
+  'git-unreachable',
+  'git-undeployed',
+  'git-drift',
+  'route-conflict',
+  'proxy',
+  'route-invalid',
+  'route-lost',
+  'route-errors',
+  'certificate',
+  'backup',
+  'no-backup',
+  'automation-paused',
+  'volume',
+  'copy-lags',
+  'key-expiry',
+  'alert-undelivered',
+  'maintenance',
+])
+export type ProblemKind = Infer<typeof ProblemKind>
+
+export const ProblemSubject = z.object({
+  Type: z.enum(['cluster', 'node', 'stack', 'service', 'network', 'volume', 'domain', 'alert', 'user']),
+  /** '' if the subject has no id. */
+  ID: TEXT,
+  Name: TEXT,
+})
+export type ProblemSubject = Infer<typeof ProblemSubject>
+
+/** One cause, with its effects. The texts may quote containers and nodes, without control characters. */
+export const Problem = z.object({
+  /** The same for as long as the problem lasts, and on every manager. */
+  ID: TEXT,
+  Kind: ProblemKind,
+  /** `critical`: something does not work now. `warning`: it works, but is at risk or not as it was deployed. */
+  Severity: z.enum(['critical', 'warning']),
+  Subject: ProblemSubject,
+  /** The subject's stack, or ''. */
+  Stack: TEXT,
+  /** One sentence: what is wrong, and why. */
+  Message: TEXT,
+  /** One sentence: what to do. Commands are in double quotes. */
+  Advice: TEXT,
+  /** The names of the services that lack tasks because of this problem. */
+  Services: TEXTS,
+  /** Null if the cluster has not recorded when it began. */
+  Since: z.nullable(TIME),
+})
+export type Problem = Infer<typeof Problem>
+
+/** A viewer or deployer gets the problems of nodes and of its own stacks. */
+export const ClusterStatus = z.object({
+  /** Critical ones first. */
+  Problems: z.array(Problem),
+  /** False if this manager has no leader. Its facts may then be old. */
+  HasMajority: FLAG,
+  Nodes: INTEGER,
+  Services: INTEGER,
+  /** A sentence about the upgrade or reboot that is under way. Only for admins. */
+  Maintenance: z.optional(TEXT),
+})
+export type ClusterStatus = Infer<typeof ClusterStatus>
+
+export const AlertCreateRequest = z.object({
+  /** `https://…`, `http://…`, or `smtp[s]://user:password@host:port`. */
+  URL: z.optional(TEXT),
+  /** Default: the format, with a number if that name is taken. */
+  Name: z.optional(TEXT),
+  /** json, slack, discord, ntfy, email or heartbeat. Default: by the URL. */
+  Format: z.optional(TEXT),
+  /** Only for e-mail. */
+  To: z.optional(TEXTS),
+  /** Only for e-mail. Default: the first recipient. */
+  From: z.optional(TEXT),
+  /** The PEM of an authority that is trusted for this target, in addition to the public ones. */
+  CA: z.optional(TEXT),
+})
+export type AlertCreateRequest = Infer<typeof AlertCreateRequest>
+
+export const AlertTarget = z.object({
+  Name: TEXT,
+  Format: z.enum(ALERT_FORMATS),
+  /** Only scheme, host and port: the rest of a webhook's URL is its password. */
+  URL: TEXT,
+  To: TEXTS,
+  /** Why the last message did not arrive, or ''. */
+  Error: TEXT,
+})
+export type AlertTarget = Infer<typeof AlertTarget>
+
+export const AlertTestReply = z.object({
+  /** '' if the target has accepted the message. */
+  Error: TEXT,
+})
+export type AlertTestReply = Infer<typeof AlertTestReply>
+
+export const STATUS_ROUTES = {
+  /** Says what is wrong with the cluster. Every manager answers, even without a majority. */
+  'GET /status': { role: 'viewer', reply: ClusterStatus },
+  /** Lists the targets of alerts. */
+  'GET /alerts': { role: 'admin', reply: z.array(AlertTarget) },
+  /** Adds a target of alerts. */
+  'POST /alerts/create': { role: 'admin', body: AlertCreateRequest, status: 201, reply: AlertTarget },
+  /** Sends a test message to a target. */
+  'POST /alerts/{name}/test': { role: 'admin', reply: AlertTestReply },
+  /** Removes a target of alerts. */
+  'DELETE /alerts/{name}': { role: 'admin', status: 204 },
+} satisfies RouteTable
