@@ -5,7 +5,7 @@ import { importDirection } from './scripts/import-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/shared/{access,compose,ipam,syntax}/*.ts',
+  'src/shared/{access,causes,compose,ipam,syntax}/*.ts',
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',
   'src/shared/problems/*.ts',
@@ -83,9 +83,9 @@ const PAGE = {
       {
         patterns: [
           {
-            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|compose|syntax)/))',
+            regex: '\\.\\./(proto/|src/(?!shared/(api-types|base|causes|compose|syntax)/))',
             message:
-              'The page may import src/shared/api-types, src/shared/base, src/shared/compose and src/shared/syntax.',
+              'The page may import src/shared/api-types, src/shared/base, src/shared/causes, src/shared/compose and src/shared/syntax.',
           },
         ],
       },

@@ -751,6 +751,8 @@ export interface UpdateStatus {
   readonly startedAtMs: number;
   readonly completedAtMs: number;
   readonly message: string;
+  /** The task that has paused the update, or rolled it back. Absent before feature level 8: see `findFailedTaskId`. */
+  readonly failedTaskId?: string | undefined;
 }
 
 export interface JobStatus {
@@ -892,6 +894,8 @@ export interface Release {
   readonly steps: readonly ReleaseStep[];
   /** The images without a registry that no node has any more. */
   readonly lostImages: readonly string[];
+  /** The `ReleaseCause` (src/shared/causes/releases.ts) from which `error` was made. Absent before feature level 8. */
+  readonly causeJson?: string | undefined;
 }
 
 export interface ReleaseStep {
@@ -907,6 +911,10 @@ export interface ReleaseStep {
   readonly needs: readonly ReleaseDependency[];
   /** It starts tasks, by which the release is judged. */
   readonly watched: boolean;
+  /** A service that it needs has lost a node, so the answers of its tasks are no longer judged. */
+  readonly lostDependency?:
+    | boolean
+    | undefined;
   /** Only for COPY: the stack that has the data, and the volumes that the step has created. */
   readonly dataFrom: string;
   readonly volumeIds: readonly string[];
@@ -1196,6 +1204,18 @@ export interface TaskStatus {
   /** The node that reported the status. "" for most states that a manager sets. */
   readonly appliedBy: string;
   readonly appliedAtMs: number;
+  /** What `error` means. Absent before feature level 8, so read it with `findTaskCause`. */
+  readonly cause?: StoredTaskCause | undefined;
+}
+
+/** src/shared/causes/tasks.ts lists the codes, and the facts of each. */
+export interface StoredTaskCause {
+  readonly code: string;
+  readonly exitCode?: number | undefined;
+  readonly limitBytes?: number | undefined;
+  readonly lackedMemory?: boolean | undefined;
+  readonly holder?: string | undefined;
+  readonly service?: string | undefined;
 }
 
 /** The addresses that a task or a node holds on one network. */
@@ -6229,7 +6249,7 @@ export const ServiceSpec = {
 };
 
 function createBaseUpdateStatus(): UpdateStatus {
-  return { state: 0, startedAtMs: 0, completedAtMs: 0, message: "" };
+  return { state: 0, startedAtMs: 0, completedAtMs: 0, message: "", failedTaskId: undefined };
 }
 
 export const UpdateStatus = {
@@ -6245,6 +6265,9 @@ export const UpdateStatus = {
     }
     if (message.message !== "") {
       writer.uint32(34).string(message.message);
+    }
+    if (message.failedTaskId !== undefined) {
+      writer.uint32(482).string(message.failedTaskId);
     }
     return writer;
   },
@@ -6284,6 +6307,13 @@ export const UpdateStatus = {
 
           message.message = reader.string();
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.failedTaskId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6302,6 +6332,7 @@ export const UpdateStatus = {
     message.startedAtMs = object.startedAtMs ?? 0;
     message.completedAtMs = object.completedAtMs ?? 0;
     message.message = object.message ?? "";
+    message.failedTaskId = object.failedTaskId ?? undefined;
     return message;
   },
 };
@@ -7116,6 +7147,7 @@ function createBaseRelease(): Release {
     notes: [],
     steps: [],
     lostImages: [],
+    causeJson: undefined,
   };
 }
 
@@ -7180,6 +7212,9 @@ export const Release = {
     }
     for (const v of message.lostImages) {
       writer.uint32(562).string(v!);
+    }
+    if (message.causeJson !== undefined) {
+      writer.uint32(482).string(message.causeJson);
     }
     return writer;
   },
@@ -7331,6 +7366,13 @@ export const Release = {
 
           message.lostImages.push(reader.string());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.causeJson = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7365,6 +7407,7 @@ export const Release = {
     message.notes = object.notes?.map((e) => e) || [];
     message.steps = object.steps?.map((e) => ReleaseStep.fromPartial(e)) || [];
     message.lostImages = object.lostImages?.map((e) => e) || [];
+    message.causeJson = object.causeJson ?? undefined;
     return message;
   },
 };
@@ -7378,6 +7421,7 @@ function createBaseReleaseStep(): ReleaseStep {
     serviceId: "",
     needs: [],
     watched: false,
+    lostDependency: undefined,
     dataFrom: "",
     volumeIds: [],
   };
@@ -7405,6 +7449,9 @@ export const ReleaseStep = {
     }
     if (message.watched !== false) {
       writer.uint32(56).bool(message.watched);
+    }
+    if (message.lostDependency !== undefined) {
+      writer.uint32(480).bool(message.lostDependency);
     }
     if (message.dataFrom !== "") {
       writer.uint32(162).string(message.dataFrom);
@@ -7471,6 +7518,13 @@ export const ReleaseStep = {
 
           message.watched = reader.bool();
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.lostDependency = reader.bool();
+          continue;
         case 20:
           if (tag !== 162) {
             break;
@@ -7506,6 +7560,7 @@ export const ReleaseStep = {
     message.serviceId = object.serviceId ?? "";
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.watched = object.watched ?? false;
+    message.lostDependency = object.lostDependency ?? undefined;
     message.dataFrom = object.dataFrom ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     return message;
@@ -9805,6 +9860,7 @@ function createBaseTaskStatus(): TaskStatus {
     ports: [],
     appliedBy: "",
     appliedAtMs: 0,
+    cause: undefined,
   };
 }
 
@@ -9833,6 +9889,9 @@ export const TaskStatus = {
     }
     if (message.appliedAtMs !== 0) {
       writer.uint32(64).int64(message.appliedAtMs);
+    }
+    if (message.cause !== undefined) {
+      StoredTaskCause.encode(message.cause, writer.uint32(482).fork()).ldelim();
     }
     return writer;
   },
@@ -9900,6 +9959,13 @@ export const TaskStatus = {
 
           message.appliedAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.cause = StoredTaskCause.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9924,6 +9990,116 @@ export const TaskStatus = {
     message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
     message.appliedBy = object.appliedBy ?? "";
     message.appliedAtMs = object.appliedAtMs ?? 0;
+    message.cause = (object.cause !== undefined && object.cause !== null)
+      ? StoredTaskCause.fromPartial(object.cause)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseStoredTaskCause(): StoredTaskCause {
+  return {
+    code: "",
+    exitCode: undefined,
+    limitBytes: undefined,
+    lackedMemory: undefined,
+    holder: undefined,
+    service: undefined,
+  };
+}
+
+export const StoredTaskCause = {
+  encode(message: StoredTaskCause, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.code !== "") {
+      writer.uint32(10).string(message.code);
+    }
+    if (message.exitCode !== undefined) {
+      writer.uint32(16).int64(message.exitCode);
+    }
+    if (message.limitBytes !== undefined) {
+      writer.uint32(24).int64(message.limitBytes);
+    }
+    if (message.lackedMemory !== undefined) {
+      writer.uint32(32).bool(message.lackedMemory);
+    }
+    if (message.holder !== undefined) {
+      writer.uint32(42).string(message.holder);
+    }
+    if (message.service !== undefined) {
+      writer.uint32(50).string(message.service);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StoredTaskCause {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStoredTaskCause() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.code = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.exitCode = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.limitBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.lackedMemory = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.holder = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.service = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StoredTaskCause>): StoredTaskCause {
+    return StoredTaskCause.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StoredTaskCause>): StoredTaskCause {
+    const message = createBaseStoredTaskCause() as any;
+    message.code = object.code ?? "";
+    message.exitCode = object.exitCode ?? undefined;
+    message.limitBytes = object.limitBytes ?? undefined;
+    message.lackedMemory = object.lackedMemory ?? undefined;
+    message.holder = object.holder ?? undefined;
+    message.service = object.service ?? undefined;
     return message;
   },
 };

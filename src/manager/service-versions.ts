@@ -4,7 +4,7 @@
  */
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
-import { isSameService } from './orchestrator/same-spec.ts'
+import { isSameService } from './task-rules/same-spec.ts'
 import { containerOf } from './service-state.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
 import { MAX_TRANSACTION_BYTES } from './store/limits.ts'

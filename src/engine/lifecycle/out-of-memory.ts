@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { outOfMemoryCause } from '../../runtime/container/index.ts'
+import { NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 
@@ -25,6 +26,5 @@ export function noteOutOfMemory(context: EngineContext, container: Container): v
   // file when the kernel kills a process of another container.
   progress.oomKilled =
     cause === undefined ? existsSync(join(bundleFolder(context, container.id), 'oom')) : cause !== 'none'
-  if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser)
-    progress.error = 'the node has no memory left for containers'
+  if (cause === 'node' && progress.exitCode !== 0 && !progress.stoppedByUser) progress.error = NODE_OUT_OF_MEMORY
 }

@@ -3,7 +3,7 @@ import type { GetRequest, ListRequest, TaskList } from '../../../proto/gen/contr
 import { TaskSpec, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
-import { isTaskDirty } from '../orchestrator/dirty.ts'
+import { isTaskDirty } from '../task-rules/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
 import { withVolumeNotice } from '../volumes/status.ts'
 import { ListFilters } from './filters.ts'

@@ -4,7 +4,7 @@ import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/g
 import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot.ts'
 import { newTask } from '../orchestrator/task-factory.ts'
-import { isDead, isWanted } from '../orchestrator/task-life.ts'
+import { isDead, isWanted } from '../task-rules/task-life.ts'
 import { loadCore } from '../scheduler/load.ts'
 import { effectiveMode } from '../service-state.ts'
 import { hostnameOf } from '../volumes/binding.ts'

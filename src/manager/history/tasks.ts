@@ -1,9 +1,8 @@
 /** Describes why a task has ended, waits or has moved. Pure. */
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { formatTaskError } from '../../shared/base/task-error.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
-import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { findTaskError, formatTaskError } from '../../shared/causes/task-sentences.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
 const ENDS: readonly (TaskState | undefined)[] = [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED]
@@ -37,16 +36,17 @@ export const findHostname = (view: ReadView, nodeId: string): string =>
 function describeEnd(task: Task): HistoryEvent {
   const isJob = task.jobIteration !== undefined
   const subject = `A task of ${isJob ? 'the job ' : ''}${serviceName(task)}`
-  const { state, error = '', message = '' } = task.status ?? {}
+  const { state, message = '' } = task.status ?? {}
+  const error = findTaskError(task.status)
   if (state === TaskState.COMPLETE)
     return isJob
       ? { Kind: 'exit', Level: 'info', Text: `${subject} has completed` }
       : { Kind: 'exit', Level: 'warning', Text: `${subject} exited by itself, with status 0` }
   // Its status and its last lines say nothing about a power cut.
-  if (error.endsWith(NODE_WENT_DOWN))
+  if (error?.cause.code === 'node-down')
     return { Kind: 'node', Level: 'error', Text: `${subject} ended, because its machine lost power or was restarted` }
   const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
-  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${formatTaskError(error || message)}` }
+  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${error ? formatTaskError(error) : message}` }
 }
 
 function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {

@@ -15,7 +15,7 @@ import { isRelevant } from './eligibility.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
-import { isDrained, isWanted, mayRun } from './task-life.ts'
+import { isDrained, isWanted, mayRun } from '../task-rules/task-life.ts'
 
 export interface PlacedTask {
   readonly task: Task

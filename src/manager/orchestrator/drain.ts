@@ -6,7 +6,7 @@ import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
-import { isDead, isLost } from './task-life.ts'
+import { isDead, isLost } from '../task-rules/task-life.ts'
 
 /** Time limit for the nodes to apply the change. A node that does not answer must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000

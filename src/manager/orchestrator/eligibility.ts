@@ -1,26 +1,8 @@
-/** Decides which nodes may run tasks of global services, and removes tasks from the others. Pure. */
+/** Removes the tasks of global services from nodes that are no longer eligible. Pure. */
 import { isDeepStrictEqual } from 'node:util'
-import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { belongsOn, takesTasks } from '../placement/index.ts'
+import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDrained, isLost, isWanted } from './task-life.ts'
-
-export type Eligibility =
-  /** New tasks are created there. */
-  | 'takes'
-  /** Existing tasks stay, but no new ones are created: the node is paused or not ready yet. */
-  | 'keeps'
-  /** No tasks may run there. */
-  | 'excludes'
-  /** The node is down or removed, so its tasks cannot be stopped. */
-  | 'lost'
-
-/** Returns whether a global service may run on the node. */
-export function eligibility(service: Service, node: Node | undefined): Eligibility {
-  if (node === undefined || isLost(node)) return 'lost'
-  if (isDrained(node) || node.eviction?.global || !belongsOn(service.spec?.task, node)) return 'excludes'
-  return takesTasks(node) ? 'takes' : 'keeps'
-}
+import { isWanted } from '../task-rules/task-life.ts'
 
 /** Returns true if the change may affect eligibility. Heartbeats do not. */
 export function isRelevant(node: Node, previous: Node | undefined): boolean {

@@ -2,13 +2,14 @@
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
-import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
+import { eligibility } from '../task-rules/eligibility.ts'
+import { isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { nodeInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot.ts'
-import { endedByItself, newestFirst } from './task-life.ts'
+import { endedByItself, newestFirst } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 
 const mode: ModeStrategy = {

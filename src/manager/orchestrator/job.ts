@@ -2,7 +2,8 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
-import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
+import { eligibility } from '../task-rules/eligibility.ts'
+import { isRelevant, leaveNode } from './eligibility.ts'
 import { freeSlots } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
@@ -11,7 +12,7 @@ import { nodeIds } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
-import { endedByItself, isDrained, isLost, isWanted, mayRun, stateOf } from './task-life.ts'
+import { endedByItself, isDrained, isLost, isWanted, mayRun, stateOf } from '../task-rules/task-life.ts'
 
 function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0

@@ -3,14 +3,14 @@
  * slot, and tasks of removed services. Marks tasks as ORPHANED when their node was removed or has been down for a day.
  */
 import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
-import { NodeState, TaskState, type Cluster, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { isBeingReleased } from '../service-state.ts'
+import { NodeState, TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
+import { countKeptTasks, historyLimit } from '../task-rules/history-limit.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { StoreStep } from './steps.ts'
-import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from './task-life.ts'
+import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
 const ORPHAN_AFTER_MS = 24 * 3_600_000
@@ -66,22 +66,6 @@ export function decideHistory(
     .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillReport(task, nodeOf(task)))
     .slice(0, tasks.length - limit)
     .map((task): StoreStep => ({ type: 'remove', taskId: task.id }))
-}
-
-/**
- * Returns the number of tasks to keep per slot. The restart policy counts restarts in the history, so it needs one task
- * more than `maxAttempts`.
- */
-export function historyLimit(cluster: Cluster | undefined, service: Service | undefined): number {
-  const limit = cluster?.spec?.taskHistoryLimit ?? DEFAULT_HISTORY_LIMIT
-  const attempts = service?.spec?.task?.restart?.maxAttempts ?? 0
-  return limit >= 0 && attempts > 0 ? Math.max(limit, attempts + 1) : limit
-}
-
-/** As `historyLimit`. But a release judges a service by its ended tasks, so they stay for as long as it runs. */
-export function countKeptTasks(view: ReadView, service: Service): number {
-  const limit = historyLimit(view.cluster(), service)
-  return limit >= 0 && limit < DEFAULT_HISTORY_LIMIT && isBeingReleased(view, service) ? DEFAULT_HISTORY_LIMIT : limit
 }
 
 export function createTaskReaper(components: LoopComponents): LeaderLoop {

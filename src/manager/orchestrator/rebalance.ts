@@ -16,8 +16,8 @@ import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { newTask } from './task-factory.ts'
-import { isStuck, isWanted, nsToMs, stateOf } from './task-life.ts'
-import { isPaused, isStartFirst, isUpdating, updateConfigOf } from './update-status.ts'
+import { isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
+import { isPaused, isStartFirst, isUpdating, updateConfigOf } from '../task-rules/update-status.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
 const MOVE_PAUSE_MS = 5_000

@@ -10,9 +10,9 @@ import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isWanted } from './task-life.ts'
+import { isWanted } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
-import { isRollingBack } from './update-status.ts'
+import { isRollingBack } from '../task-rules/update-status.ts'
 
 const mode: ModeStrategy = {
   name: 'replicated-orchestrator',

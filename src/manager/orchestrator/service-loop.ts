@@ -17,7 +17,7 @@ import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
-import { isRollingBack, updateConfigOf } from './update-status.ts'
+import { isRollingBack, updateConfigOf } from '../task-rules/update-status.ts'
 
 export interface LoopComponents {
   readonly store: Store

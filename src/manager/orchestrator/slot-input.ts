@@ -1,12 +1,12 @@
 /** Collects the facts about one slot from the store, for `decideSlot` and the jobs. */
 import { refusalOn } from '../placement/index.ts'
 import { standingOf } from '../volumes/index.ts'
-import { isTaskDirty } from './dirty.ts'
+import { isTaskDirty } from '../task-rules/dirty.ts'
 import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { SlotInput } from './slot.ts'
 import type { SlotKey } from './update.ts'
-import { isStartFirst } from './update-status.ts'
+import { isStartFirst } from '../task-rules/update-status.ts'
 
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context

@@ -18,7 +18,13 @@ import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
-import { countLostNodes, lostNodesDelayMs, OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
+import {
+  countLostNodes,
+  lostNodesDelayMs,
+  OLD_TASK_WAIT_MS,
+  restartDelayMs,
+  shouldRestart,
+} from '../task-rules/restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import {
@@ -31,7 +37,7 @@ import {
   mayRun,
   newestFirst,
   stateOf,
-} from './task-life.ts'
+} from '../task-rules/task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */

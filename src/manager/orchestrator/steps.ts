@@ -1,7 +1,7 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { WriteView } from '../store/index.ts'
-import { isServing } from './task-life.ts'
+import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
 
 export type StoreStep =

@@ -4,7 +4,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
 import { readyPortsOf } from './ready-ports.ts'
-import { isStartFirst } from './update-status.ts'
+import { isStartFirst } from '../task-rules/update-status.ts'
 
 export interface NewTask {
   readonly service: Service

@@ -4,8 +4,8 @@
  * is not a node: an update has `parallelism` workers, and each replaces one slot at a time.
  */
 import { FailureAction, TaskState, type Service, type Task, type UpdateConfig } from '../../../proto/gen/objects.ts'
-import { OLD_TASK_WAIT_MS } from './restart.ts'
-import { hasCrashed, isDead, isStuck, isWanted, nsToMs, stateOf } from './task-life.ts'
+import { OLD_TASK_WAIT_MS } from '../task-rules/restart.ts'
+import { hasCrashed, isDead, isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import {
   isPaused,
   isRollingBack,
@@ -15,10 +15,8 @@ import {
   updatePaused,
   updateRolledBack,
   updateStarted,
-} from './update-status.ts'
-
-/** Docker's default. */
-export const DEFAULT_MONITOR_MS = 5_000
+  DEFAULT_MONITOR_MS,
+} from '../task-rules/update-status.ts'
 
 export type SlotKey = number | string
 

@@ -13,6 +13,9 @@ export const FEATURE_LEVEL = 8
 /** The level of the oldest build that can be in a cluster with this one. What it supports needs no check. */
 export const OLDEST_LEVEL = 7
 
+/** Needed for the causes of tasks, updates and releases, and `ReleaseStep.lost_dependency`, which an earlier build drops. */
+export const CAUSES_LEVEL = 8
+
 /** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
 export const PORT_ADDRESS_LEVEL = 6
 

@@ -5,6 +5,7 @@
  * servers. It reports them in `ContainerStatus.database`.
  */
 import { TaskState, type TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { findTaskCause } from '../causes/tasks.ts'
 
 /** With `true` on a service, a container or a volume, several database servers may use the same files. */
 export const SHARED_LABEL = 'essaim.volume.shared'
@@ -303,7 +304,7 @@ const IN_USE = 'database in use by'
 
 /** Returns true if a task's node or the scheduler holds it back, because another database server uses its files. */
 export function isHeldBack(status: TaskStatus | undefined): boolean {
-  return status !== undefined && status.state < TaskState.RUNNING && status.error.startsWith(IN_USE)
+  return status !== undefined && status.state < TaskState.RUNNING && findTaskCause(status)?.code === 'database-in-use'
 }
 
 interface Party {

@@ -2,7 +2,7 @@
 import { NodeAvailability, NodeRole, NodeState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { BuildSpec, Node, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
-import { isLost } from '../../orchestrator/task-life.ts'
+import { isLost } from '../../task-rules/task-life.ts'
 import { belongsOn, imageArchitecture, memoryForTasks, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 

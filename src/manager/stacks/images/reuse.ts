@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { imagesIn, mayDeployerRun } from '../../../shared/access/index.ts'
-import { isWanted, newestFirst, stateOf } from '../../orchestrator/task-life.ts'
+import { isWanted, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack } from './images.ts'

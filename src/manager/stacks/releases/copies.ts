@@ -5,9 +5,9 @@ import { EssaimError, invalidArgument } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from '../../backup/index.ts'
 import type { Draft } from './draft.ts'
-import type { ReleaseVerdict } from './judge.ts'
 import { hasEnded, newStep } from './records.ts'
 import type { Run } from './run.ts'
+import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 /** @throws permission-denied unless the user may deploy both stacks and mount each volume, and so could read the data anyway */
@@ -45,26 +45,26 @@ export function planCopyStep(
   return [...earlier, newStep(StepKind.COPY, '', { dataFrom }), ...steps.slice(earlier.length)]
 }
 
-export function copy(run: Run, step: ReleaseStep): ReleaseVerdict | 'wrote' | undefined {
-  if (hasEnded(step)) return undefined
+export function copy(run: Run, step: ReleaseStep): StepResult {
+  if (hasEnded(step)) return CONTINUE
   if (step.state === StepState.PENDING) return start(run, step)
   const { open, error } = followCopies(run.view, step.volumeIds)
-  if (error !== '') return { name: '', error, taskId: '' }
+  if (error !== '') return failed({ code: 'copy-failed', quote: error })
   if (open.length === 0) run.end(step)
-  return undefined
+  return CONTINUE
 }
 
 /** The cluster may have changed since the plan. */
-function start(run: Run, step: ReleaseStep): ReleaseVerdict | 'wrote' {
+function start(run: Run, step: ReleaseStep): StepResult {
   const { view, writer, content, nowMs } = run
   try {
     const { plans } = findCopies(writer, step.dataFrom, content.services)
     run.start(step)
     const volumeIds = startCopies(view, plans, { newId: () => newClusterObjectId(writer.random), nowMs })
     run.changeStep(step, { volumeIds })
-    return 'wrote'
+    return WROTE
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
-    return { name: '', error: error.message, taskId: '' }
+    return failed({ code: 'copy-failed', quote: error.message })
   }
 }

@@ -2,21 +2,24 @@
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
-import { isHeldBack } from '../../../shared/service-spec/databases.ts'
+import { isCancellation, formatPublicCause } from '../../../shared/causes/releases.ts'
+import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { dropCopies } from '../../backup/index.ts'
 import { endImages } from '../images/index.ts'
 import { checkUnused } from '../../control/networks.ts'
 import { shorten } from '../../history/changes.ts'
-import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../orchestrator/task-life.ts'
-import { isPaused } from '../../orchestrator/update-status.ts'
+import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../task-rules/task-life.ts'
+import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
 import { formatImage, isOtherServer } from './databases.ts'
-import { CRASHES_AT_FIRST_START, failureActionOf, isMissing, type ReleaseVerdict } from './judge.ts'
-import { findFailure, findLiveTask, formatLostNode, isSettled, isSurplusReplica, observe } from './observe.ts'
+import { isMissing } from './interference.ts'
+import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
+import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { hasEnded, isChange, isSameVersion, newStep } from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
+import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
 import { restoreService, stopJob } from './writes.ts'
 
 /** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
@@ -27,47 +30,48 @@ const MAX_ERROR_LENGTH = 1_000
 /** Further objects stay until the next release. A transaction has 200 changes. */
 const MAX_REMOVALS = 150
 
+/** Going back never fails as a whole. A step that fails leaves a note. */
+type UndoResult = typeof CONTINUE | typeof WROTE
+
 /** Stops the release's steps, and adds one for each change that has to be undone. */
 export function goBack(run: Run, verdict: ReleaseVerdict): void {
-  const { name, error, taskId, cancelled = false } = verdict
+  const { cause, service } = verdict
   const { steps, id } = run.release
   const undone = listUndone(run, verdict)
   const staying = listDatabasesThatStay(run, undone)
   const reverts = undone
     .filter((step) => !staying.includes(step.name))
     .map((step) => newStep(StepKind.REVERT, step.name))
-  for (const job of steps) if (job.kind === StepKind.JOB && hasChanged(job) && job.name !== name) noteJob(run, job)
+  for (const job of steps) if (job.kind === StepKind.JOB && hasChanged(job) && job.name !== service) noteJob(run, job)
   endImages(run.view, id, 'the release has ended')
-  const causes = listCauses(steps, verdict)
-  const toEnded = (step: ReleaseStep): ReleaseStep =>
-    causes.includes(step)
-      ? { ...step, state: StepState.FAILED }
-      : hasEnded(step)
-        ? step
-        : { ...step, state: StepState.SKIPPED }
+  const failedSteps = listFailedSteps(steps, verdict)
+  const toEnded = (step: ReleaseStep): ReleaseStep => {
+    if (failedSteps.includes(step)) return { ...step, state: StepState.FAILED }
+    return hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }
+  }
+  run.setCause(cause)
   run.change({
     state: ReleaseState.REVERTING,
     deadlineMs: run.nowMs + GO_BACK_LIMIT_MS,
-    error: shorten(error, MAX_ERROR_LENGTH),
-    cancelled,
-    failedTaskId: taskId,
+    cancelled: isCancellation(cause),
     steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
 }
 
 /** Returns the steps that have failed. A service can have two: its build, and its change. */
-function listCauses(steps: readonly ReleaseStep[], { name, cancelled }: ReleaseVerdict): readonly ReleaseStep[] {
-  const named = steps.filter((step) => step.name === name)
-  if (name === '') return cancelled === true ? [] : named.filter(({ state }) => state === StepState.RUNNING)
+function listFailedSteps(steps: readonly ReleaseStep[], { cause, service }: ReleaseVerdict): readonly ReleaseStep[] {
+  if (isCancellation(cause)) return []
+  const named = steps.filter((step) => step.name === service)
+  if (service === '') return named.filter(({ state }) => state === StepState.RUNNING)
   const isOpenBuild = (step: ReleaseStep): boolean => step.kind === StepKind.BUILD && !hasEnded(step)
   return named.filter(steps.some(isOpenBuild) ? isOpenBuild : isChange)
 }
 
 /** Returns the changes that have to be taken back. */
-function listUndone(run: Run, { name, cancelled }: ReleaseVerdict): readonly ReleaseStep[] {
+function listUndone(run: Run, { service: name }: ReleaseVerdict): readonly ReleaseStep[] {
   const changed = run.release.steps.filter(hasChanged)
   const pauses = failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
-  if (pauses && cancelled !== true) {
+  if (pauses) {
     run.note(`nothing has gone back, because the failure_action of ${name} is pause`)
     return changed.filter((step) => step.kind === StepKind.JOB && !hasEnded(step))
   }
@@ -75,7 +79,7 @@ function listUndone(run: Run, { name, cancelled }: ReleaseVerdict): readonly Rel
   // Somebody may be removing the stack. So nothing is created again. Nothing is removed either, because `stack rm` fails
   // for an object that it has listed and then does not find.
   run.view.update('releaseContent', { ...run.content, created: [] })
-  const created = changed.filter((step) => run.entryOf(step.name).before === undefined)
+  const created = changed.filter((step) => run.creates(step.name))
   if (created.length > 0) run.note('what the release has created stays, because somebody has removed a service')
   return changed.filter((step) => step.kind !== StepKind.REMOVE && !created.includes(step))
 }
@@ -119,9 +123,8 @@ function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): bool
 export function revert(run: Run): void {
   const isLate = run.nowMs >= run.release.deadlineMs
   for (const step of run.release.steps.filter((each) => each.kind === StepKind.REVERT && !hasEnded(each))) {
-    if (step.state === StepState.PENDING) {
-      if (undo(run, step, isLate)) return
-    } else follow(run, step, isLate)
+    if (step.state !== StepState.PENDING) follow(run, step, isLate)
+    else if (undo(run, step, isLate).kind === 'wrote') return
   }
   if (run.release.steps.every(hasEnded) && !awaitsLog(run)) finish(run)
 }
@@ -144,39 +147,40 @@ export function abandon(run: Run, why: string): void {
 
 const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && release.lastLines === undefined
 
-/** Returns true if it has changed a service. */
-function undo(run: Run, step: ReleaseStep, isLate: boolean): boolean {
+/** Gives a service its earlier spec, or removes it if it had none. @param isLate the time for going back is over */
+function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   const entry = run.entryOf(step.name)
   const service = run.serviceOf(step.name)
-  if (stopJob(run.view, service)) return true
+  if (stopJob(run.view, service)) return WROTE
   // The new server may have started since the release began to go back.
   const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
   if (stays || !isSameVersion(entry.spec, service?.spec)) {
     // The orchestrator has already rolled it back, or else it keeps what it has now.
     if (isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
     else run.end(step, StepState.SKIPPED)
-    return false
+    return CONTINUE
   }
   const isNew = entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)
   return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
 }
 
 /** Removes a service that the release has created. One that it has turned into a job stays a job, or it would run again. */
-function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean): boolean {
-  if (!isLate && (awaitsLog(run) || (runsOnce(service.spec) && findLiveTask(run.view, service.id, false)))) return false
+function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean): UndoResult {
+  const isRunningJob = runsOnce(service.spec) && findLiveTask(run.view, service.id, false) !== undefined
+  if (!isLate && (awaitsLog(run) || isRunningJob)) return CONTINUE
   // The next release has to know of a run that may not have ended.
   const lost = runsOnce(service.spec) ? findLiveTask(run.view, service.id, true) : undefined
   if (lost !== undefined) run.note(`the job ${step.name} stays: ${formatLostNode(run.view, lost)}`)
-  if (lost !== undefined || run.entryOf(step.name).before !== undefined) {
+  if (lost !== undefined || !run.creates(step.name)) {
     run.end(step, StepState.SKIPPED)
-    return false
+    return CONTINUE
   }
   removeService(run.view, service.id)
   run.start(step, service.id)
-  return true
+  return WROTE
 }
 
-function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLate: boolean): boolean {
+function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLate: boolean): UndoResult {
   const entry = run.entryOf(step.name)
   // A service that was removed returns when its successor has given up its files.
   const hasSuccessor = (each: ReleaseStep): boolean =>
@@ -185,47 +189,61 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
     run.entryOf(each.name).spec !== undefined &&
     sharesData(entry.before, run.entryOf(each.name).spec)
   if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor)))
-    return false
+    return CONTINUE
   try {
-    run.start(step, restoreService(run.writer, entry, withManualScaling(entry.before, entry.spec, service?.spec)).id)
-    return true
+    const spec = withManualScaling(entry.before, entry.spec, service?.spec)
+    const restored = restoreService(run.writer, entry, spec)
+    run.start(step, restored.id)
+    return WROTE
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
     // Another service of the release may still have to give the port back.
-    const isEarly = run.release.steps.some(
+    const areOthersOpen = run.release.steps.some(
       (each) => each.kind === StepKind.REVERT && each.name !== step.name && !hasEnded(each),
     )
-    if (error.code === 'port-in-use' && isEarly && !isLate) return false
+    if (error.code === 'port-in-use' && areOthersOpen && !isLate) return CONTINUE
     fail(run, step, error.message)
-    return false
+    return CONTINUE
   }
 }
 
+/** Ends a step when its service runs the earlier version again, or has no tasks left. */
 function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const service = run.view.get('service', step.serviceId)
-  const observation = service && service.jobStatus === undefined ? observe(run.view, service) : undefined
-  const hasStopped = (): boolean =>
-    service?.schedule !== undefined || findLiveTask(run.view, step.serviceId, false) === undefined
-  const crashes = service && isPaused(service) ? 1 : CRASHES_AT_FIRST_START
-  const failure = observation && findFailure(run, observation, { sinceMs: step.startedAtMs, crashes })
-  const blocked =
-    service && [...run.view.tasks({ serviceId: service.id })].find((task) => isWanted(task) && waitsForGood(run, task))
-  if (observation ? isSettled(observation) : hasStopped()) {
-    // Until then, the failed version may still work on a queue, and `exec` may enter it.
-    if (isLate || ![...run.view.tasks({ serviceId: step.serviceId })].some((task) => isStopping(run, task)))
-      run.end(step)
-  } else if (failure !== undefined) fail(run, step, failure.error)
-  else if (blocked !== undefined) fail(run, step, blocked.status?.error ?? '')
+  if (hasGoneBack(run, step, service)) {
+    // Until its tasks have stopped, the failed version may still work on a queue, and `exec` may enter it.
+    const tasks = [...run.view.tasks({ serviceId: step.serviceId })]
+    if (isLate || !tasks.some((task) => isStopping(run, task))) run.end(step)
+    return
+  }
+  const obstacle = service && findObstacle(run, step, service)
+  if (obstacle !== undefined) fail(run, step, obstacle)
   else if (isLate) fail(run, step, 'its tasks were not replaced in time')
 }
 
+function hasGoneBack({ view }: Run, step: ReleaseStep, service: Service | undefined): boolean {
+  if (service !== undefined && service.jobStatus === undefined) return isSettled(observe(view, service))
+  return service?.schedule !== undefined || findLiveTask(view, step.serviceId, false) === undefined
+}
+
+/** Returns a sentence that says why the earlier version will not run, or undefined while it may. */
+function findObstacle(run: Run, step: ReleaseStep, service: Service): string | undefined {
+  if (service.jobStatus === undefined) {
+    const crashes = isPaused(service) ? 1 : CRASHES_AT_FIRST_START
+    const cause = findFailure(run, observe(run.view, service), { sinceMs: step.startedAtMs, crashes })
+    if (cause !== undefined) return formatPublicCause(cause)
+  }
+  const tasks = [...run.view.tasks({ serviceId: service.id })]
+  return tasks.find((task) => isWanted(task) && waitsForServerThatStays(run, task))?.status?.error
+}
+
 /** Returns true if the task waits for a database server that going back will not stop. */
-function waitsForGood({ view, release }: Run, task: Task): boolean {
-  const [, other] = (isHeldBack(task.status) && /"docker service rm (\S+)"/.exec(task.status?.error ?? '')) || []
-  if (other === undefined) return isSurplusReplica(task)
-  return (
-    view.byName('service', other).length > 0 && release.steps.every((step) => step.name !== other || hasEnded(step))
-  )
+function waitsForServerThatStays({ view, release }: Run, { status }: Task): boolean {
+  const cause = findTaskCause(status)
+  if (cause?.code !== 'database-in-use') return false
+  if (cause.holder === 'replica') return true
+  if (cause.holder !== 'other-service' || view.byName('service', cause.service).length === 0) return false
+  return release.steps.every((step) => step.name !== cause.service || hasEnded(step))
 }
 
 const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
@@ -256,8 +274,8 @@ export function finish(run: Run): void {
     run.changeStep(copied, { volumeIds: [] })
     return
   }
-  const state = !hasFailed ? ReleaseState.COMPLETE : release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
-  run.change({ state, endedAtMs: run.context.dateMs })
+  const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
+  run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.
   run.save()
   removeUnused(run, (hasFailed ? content.created : content.obsolete).slice(0, MAX_REMOVALS))

@@ -13,7 +13,7 @@ import {
 } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { startImages } from '../images/index.ts'
-import { nsToMs } from '../../orchestrator/task-life.ts'
+import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
@@ -136,7 +136,7 @@ function cancel(run: Run, user: string): void {
   if (origin === ReleaseOrigin.SERVICES)
     throw refuse(`its services were changed one by one; "essaim stack rollback ${stack}" goes back`)
   if (state === ReleaseState.REVERTING) stopWaiting(run)
-  else goBack(run, { name: '', error: `it was cancelled${user && ` by ${user}`}`, taskId: '', cancelled: true })
+  else goBack(run, { cause: { code: 'cancelled', user }, service: '' })
   run.save()
 }
 

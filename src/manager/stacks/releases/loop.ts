@@ -32,7 +32,7 @@ export interface ReleaseLoopComponents {
 
 /** For time limits and the proxies' counts, of which no commit tells. */
 const PERIOD_MS = 500
-/** Changes of tasks come in bursts, and each look reads all tasks of the changed services. */
+/** Changes of tasks come in bursts, and each round reads all tasks of the changed services. */
 const TASK_DELAY_MS = 20
 /** A stack without services keeps its history for this long, so that a user can read why it has none. */
 const FORGET_AFTER_MS = 24 * 3_600_000
@@ -199,7 +199,8 @@ export class ReleaseLoop extends RoundLoop {
     const release = view.get('release', id)
     if (release === undefined || !isInProgress(release)) return
     const run = new Run(this.#contextOf(view), release)
-    if (release.state === ReleaseState.RUNNING) goBack(run, { name: '', error, taskId: '' })
+    if (release.state === ReleaseState.RUNNING)
+      goBack(run, { cause: { code: 'internal-error', quote: error }, service: '' })
     else abandon(run, error)
     run.save()
   }

@@ -8,13 +8,15 @@ import {
   type Task,
 } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
-import { formatTaskError } from '../../../shared/base/task-error.ts'
+import type { ReleaseCause } from '../../../shared/causes/releases.ts'
+import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
+import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { shorten } from '../../history/changes.ts'
-import { isTaskDirty } from '../../orchestrator/dirty.ts'
-import { eligibility } from '../../orchestrator/eligibility.ts'
-import { countKeptTasks } from '../../orchestrator/reaper.ts'
-import { shouldRestart } from '../../orchestrator/restart.ts'
+import { isTaskDirty } from '../../task-rules/dirty.ts'
+import { eligibility } from '../../task-rules/eligibility.ts'
+import { countKeptTasks } from '../../task-rules/history-limit.ts'
+import { shouldRestart } from '../../task-rules/restart.ts'
 import {
   createdAtMs,
   hasCrashed,
@@ -22,9 +24,9 @@ import {
   isDead,
   isDrained,
   isLost,
-  isStuck,
-} from '../../orchestrator/task-life.ts'
-import { isWanted, mayRun, newestFirst, stateOf } from '../../orchestrator/task-life.ts'
+  isUnplaced,
+} from '../../task-rules/task-life.ts'
+import { isWanted, mayRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import { effectiveMode } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -49,11 +51,6 @@ export interface TaskCensus {
   readonly outdated: number
   /** The tasks of the current spec or run, by slot, newest first. */
   readonly slots: readonly (readonly Task[])[]
-}
-
-export interface Failure {
-  readonly error: string
-  readonly taskId: string
 }
 
 export function observe(view: ReadView, service: Service): TaskCensus {
@@ -113,7 +110,7 @@ export const isSettled = ({ ready, wanted, outdated }: TaskCensus): boolean => r
 /** Returns when the task entered its state, by the store's clock. */
 export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
 
-export interface Patience {
+export interface Tolerance {
   /** Earlier crashes do not count. */
   readonly sinceMs: number
   /** A slot has failed after this many crashes. */
@@ -133,25 +130,33 @@ export interface Circumstances {
 }
 
 /** Returns why the service will not get its tasks running, or undefined while it may. */
-export function findFailure(circumstances: Circumstances, census: TaskCensus, patience: Patience): Failure | undefined {
+export function findFailure(
+  circumstances: Circumstances,
+  census: TaskCensus,
+  tolerance: Tolerance,
+): ReleaseCause | undefined {
   const { service, slots, wanted } = census
   const failures = slots.flatMap((slot) => {
     if (slot.some(hasDoneItsWork)) return []
-    const crashed = findLastCrash(circumstances.view, service, slot, patience)
-    return crashed
-      ? describeCrash(service, crashed)
-      : (findHopelessWait(circumstances, service, slot[0], patience) ?? [])
+    const task =
+      findLastCrash(circumstances.view, service, slot, tolerance) ?? findStuckTask(circumstances, slot, tolerance)
+    return task ? blameTask(service, task) : []
   })
-  return failures.length > (patience.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
+  return failures.length > (tolerance.ratio ?? 0) * Math.max(1, wanted) ? failures[0] : undefined
 }
 
 /** Returns the task with which a slot has used up its attempts. @param slot its tasks, newest first */
-function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], patience: Patience): Task | undefined {
-  const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= patience.sinceMs)
-  const crashes = ended.filter((task) => changedAtMs(task) >= (patience.graceUntilMs ?? 0))
+function findLastCrash(
+  view: ReadView,
+  service: Service,
+  slot: readonly Task[],
+  tolerance: Tolerance,
+): Task | undefined {
+  const ended = slot.filter((task) => hasCrashed(task) && changedAtMs(task) >= tolerance.sinceMs)
+  const crashes = ended.filter((task) => changedAtMs(task) >= (tolerance.graceUntilMs ?? 0))
   // The reaper keeps only so many tasks, and one of them is the next attempt.
   const kept = countKeptTasks(view, service)
-  const limit = kept < 0 ? patience.crashes : Math.max(1, Math.min(patience.crashes, kept - 1))
+  const limit = kept < 0 ? tolerance.crashes : Math.max(1, Math.min(tolerance.crashes, kept - 1))
   if (crashes.length >= limit) return crashes[0]
   const [newest] = slot
   const isFinal =
@@ -159,27 +164,22 @@ function findLastCrash(view: ReadView, service: Service, slot: readonly Task[], 
   return ended.find((task) => stateOf(task) === TaskState.REJECTED) ?? (isFinal ? newest : undefined)
 }
 
-/** Finds a task that has waited too long for a node, or for its port. */
-function findHopelessWait(
+/** Returns the newest task of a slot if it has waited too long for a node, or for its port. */
+function findStuckTask(
   { view, nowMs, awakeSinceMs }: Circumstances,
-  service: Service,
-  task: Task | undefined,
-  { sinceMs }: Patience,
-): Failure | undefined {
-  if (task === undefined || !isWanted(task)) return undefined
+  [task]: readonly Task[],
+  { sinceMs }: Tolerance,
+): Task | undefined {
+  const cause = findTaskCause(task?.status)
+  if (task === undefined || cause === undefined || !isWanted(task)) return undefined
   const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
-  const error = task.status?.error ?? ''
-  const isUnplaced = (): boolean => error.startsWith('no suitable node') && !awaitsNode(view, task)
-  const isHopeless = isStuck(task)
-    ? waitedMs > UNPLACED_LIMIT_MS && (isUnplaced() || isSurplusReplica(task))
-    : waitedMs > CLOSED_PORT_LIMIT_MS && error !== '' && stateOf(task) === TaskState.STARTING
-  if (!isHopeless) return undefined
-  return { error: `${nameOf(service)} cannot start: ${shorten(error, MAX_ERROR_LENGTH)}`, taskId: task.id }
+  if (stateOf(task) === TaskState.STARTING) return waitedMs > CLOSED_PORT_LIMIT_MS ? task : undefined
+  if (!isUnplaced(task) || waitedMs <= UNPLACED_LIMIT_MS) return undefined
+  const fitsNowhere = cause.code === 'no-suitable-node' && !awaitsNode(view, task)
+  // Only scaling down ends the wait for another replica.
+  const isSurplus = cause.code === 'database-in-use' && cause.holder === 'replica'
+  return fitsNowhere || isSurplus ? task : undefined
 }
-
-/** Returns true if the task waits for a database server of its own service. Only scaling down ends that. */
-export const isSurplusReplica = ({ status, serviceAnnotations }: Task): boolean =>
-  isHeldBack(status) && status?.error.includes(`scale ${serviceAnnotations?.name ?? ''}=1`) === true
 
 /** A lost node is no failure of a release: the task may find room when it returns. */
 const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
@@ -187,18 +187,17 @@ const awaitsNode = (view: ReadView, { spec }: Task): boolean =>
     (node) => node.status?.state !== NodeState.READY && !isDrained(node) && belongsOn(spec, node),
   )
 
-export function describeCrash(service: Service, task: Task): Failure {
-  const name = nameOf(service)
+/** Returns the cause for a release that fails because this task has ended or cannot start. */
+export function blameTask(service: Service, task: Task): ReleaseCause {
+  const facts = { service: nameOf(service), taskId: task.id }
+  const isJob = service.jobStatus !== undefined
   const state = stateOf(task)
-  const reason = shorten(formatTaskError(task.status?.error ?? ''), MAX_ERROR_LENGTH)
-  if (state === TaskState.REJECTED) return { error: `${name} cannot start: ${reason}`, taskId: task.id }
-  const subject = service.jobStatus === undefined ? `a task of ${name}` : `the job ${name}`
-  if (state === TaskState.FAILED) return { error: `${subject} has failed: ${reason}`, taskId: task.id }
-  const what =
-    state === TaskState.COMPLETE
-      ? 'has ended with the exit code 0; if it is meant to run once, give it restart: "no"'
-      : 'was interrupted'
-  return { error: `${subject} ${what}`, taskId: task.id }
+  if (state === TaskState.COMPLETE) return { code: 'task-ended', ...facts }
+  const found = findTaskError(task.status)
+  if (found === undefined) return { code: isJob ? 'job-interrupted' : 'task-interrupted', ...facts }
+  const error = { ...found, error: shorten(found.error, MAX_ERROR_LENGTH) }
+  if (state !== TaskState.FAILED) return { code: 'cannot-start', ...facts, task: error }
+  return { code: isJob ? 'job-failed' : 'task-failed', ...facts, task: error }
 }
 
 /** Returns a task of the service that may have processes. One that waits for its restart delay has none. */
@@ -218,14 +217,15 @@ export function findEarlierRun(view: ReadView, stack: string, name: string): Tas
   return [...ids].map((id) => findLiveTask(view, id, true)).find((task) => task !== undefined)
 }
 
-/** Returns what the service is waiting for, for people. */
+/** Returns what the service is waiting for. Viewers read it too. */
 export function formatProgress(view: ReadView, { service, ready, wanted, slots }: TaskCensus): string {
   const counted = `${Math.min(ready, wanted)} of ${wanted} tasks ${service.jobStatus ? 'have completed' : 'run'}`
   const tasks = slots.flatMap(([newest]) => newest ?? [])
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
   if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`
-  const reason = tasks.find((task) => task.status?.error)?.status?.error
-  return reason === undefined ? counted : `${counted}; ${shorten(formatTaskError(reason), MAX_ERROR_LENGTH)}`
+  const [error] = tasks.flatMap(({ status }) => findTaskError(status) ?? [])
+  if (error === undefined) return counted
+  return `${counted}; ${shorten(formatTaskError(toPublicError(error)), MAX_ERROR_LENGTH)}`
 }
 
 export function formatLostNode(view: ReadView, { nodeId }: Task): string {

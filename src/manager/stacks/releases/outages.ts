@@ -3,7 +3,7 @@
  * declares it down, and last until its services run again.
  */
 import { NodeState, type Node, type ReleaseStep, type Service, type Task } from '../../../../proto/gen/objects.ts'
-import { hasEndedWithNode, isLost, isWanted, mayRun } from '../../orchestrator/task-life.ts'
+import { hasEndedWithNode, isLost, isWanted, mayRun } from '../../task-rules/task-life.ts'
 import { isSettled, observe } from './observe.ts'
 import type { Run } from './run.ts'
 
@@ -36,8 +36,8 @@ export function isUnsteady(run: Run): boolean {
 }
 
 /**
- * Returns true if the new tasks seem to fail, but a node of the stack has not been heard from since. Call it at every
- * look, because a failure that has gone ends the wait.
+ * Returns true if the new tasks seem to fail, but a node of the stack has not been heard from since. Call it in every
+ * round, because a failure that has gone ends the wait.
  */
 export function awaitsNodes(run: Run, seemsToFail: boolean): boolean {
   const { nowMs, memory, context } = run

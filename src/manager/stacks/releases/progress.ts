@@ -8,7 +8,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { followCopies } from '../../backup/index.ts'
 import { imagesState } from '../images/index.ts'
-import { isLost } from '../../orchestrator/task-life.ts'
+import { isLost } from '../../task-rules/task-life.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findEarlierRun, formatLostNode, formatProgress, observe } from './observe.ts'
 import { findService, hasEnded, isWrite } from './records.ts'

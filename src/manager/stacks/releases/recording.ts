@@ -16,12 +16,15 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
-import { isSameEndpoint, isSameTask } from '../../orchestrator/same-spec.ts'
+import type { ReleaseCause } from '../../../shared/causes/releases.ts'
+import { isSameEndpoint, isSameTask } from '../../task-rules/same-spec.ts'
 import type { ReadView } from '../../store/index.ts'
-import { CRASHES_AT_FIRST_START, findRollbackCause, isProven, judgeStart, judgeStep } from './judge.ts'
-import { isSettled, observe, type Failure } from './observe.ts'
+import { findRollbackCause } from './interference.ts'
+import { CRASHES_AT_FIRST_START, isProven, judgeStart, judgeStep } from './judge.ts'
+import { isSettled, observe } from './observe.ts'
 import { awaitsNodes } from './outages.ts'
 import { listNetworks } from './plan.ts'
+import { describeProgress } from './progress.ts'
 import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
 import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
 import { Run, type RunContext } from './run.ts'
@@ -178,51 +181,63 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
   }
 }
 
-/** @param isReplaced another release follows now, so this one must end with what is known */
+/**
+ * Ends a recorded release when its new tasks have failed or have proven themselves.
+ *
+ * @param isReplaced another release follows now, so this one must end with what is known
+ */
 export function watch(run: Run, isReplaced: boolean): void {
   const { steps, deadlineMs } = run.release
-  const looks = steps.filter(({ watched }) => watched).map((step) => ({ step, ...lookAt(run, step) }))
-  for (const { step, isUp } of looks) if (isUp && !hasEnded(step)) run.end(step)
-  // The client may have further services to change. In a release of their own, they would look complete.
-  const isQuiet = steps.every(({ startedAtMs }) => run.nowMs - startedAtMs >= GROUP_MS)
-  if (!isReplaced && !isQuiet) return
-  const failed = looks.find(({ failure }) => failure !== undefined)
-  if (!isReplaced && awaitsNodes(run, failed !== undefined)) return
-  if (failed !== undefined) {
-    run.end(failed.step, StepState.FAILED)
-    close(run, ReleaseState.FAILED, failed.failure)
-  } else if (looks.every((look) => look.isUp && (isReplaced || look.isProven))) close(run, ReleaseState.COMPLETE)
-  else if (isReplaced)
-    close(run, ReleaseState.CANCELLED, { error: 'a later change came before all its tasks had started', taskId: '' })
-  else if (run.nowMs >= deadlineMs)
-    close(run, ReleaseState.FAILED, { error: 'its tasks did not start within 30 minutes', taskId: '' })
+  const states = steps.filter(({ watched }) => watched).map((step) => checkStep(run, step))
+  for (const { step, hasStarted } of states) if (hasStarted && !hasEnded(step)) run.end(step)
+  const failure = states.find(({ cause }) => cause !== undefined)
+  if (!isReplaced) {
+    // The client may have further services to change. In a release of their own, they would look complete.
+    const mayGrow = steps.some(({ startedAtMs }) => run.nowMs - startedAtMs < GROUP_MS)
+    if (mayGrow || awaitsNodes(run, failure !== undefined)) return
+  }
+
+  const open = states.find((state) => !state.hasStarted || !(isReplaced || state.isProven))
+  if (failure !== undefined) {
+    run.end(failure.step, StepState.FAILED)
+    close(run, ReleaseState.FAILED, failure.cause)
+  } else if (open === undefined) {
+    close(run, ReleaseState.COMPLETE)
+  } else if (isReplaced) {
+    close(run, ReleaseState.CANCELLED, { code: 'superseded' })
+  } else if (run.nowMs >= deadlineMs) {
+    const progress = describeProgress(run.view, run.release, open.step)
+    close(run, ReleaseState.FAILED, { code: 'timed-out', limitMs: WATCH_LIMIT_MS, service: open.step.name, progress })
+  }
 }
 
-interface Look {
-  readonly failure: Failure | undefined
-  readonly isUp: boolean
+/** The state of the new tasks of one step. */
+interface WatchedStep {
+  readonly step: ReleaseStep
+  /** Set if they have failed. */
+  readonly cause: ReleaseCause | undefined
+  readonly hasStarted: boolean
   readonly isProven: boolean
 }
 
-function lookAt(run: Run, step: ReleaseStep): Look {
+function checkStep(run: Run, step: ReleaseStep): WatchedStep {
   const service = run.view.get('service', step.serviceId)
-  if (service === undefined || !isSameVersion(run.entryOf(step.name).spec, service.spec))
-    return { failure: service && findRollbackCause(run, step, service), isUp: hasEnded(step), isProven: false }
+  if (service === undefined || !isSameVersion(run.entryOf(step.name).spec, service.spec)) {
+    const cause = service && findRollbackCause(run, step, service)
+    return { step, cause, hasStarted: hasEnded(step), isProven: false }
+  }
   const census = observe(run.view, service)
-  if (step.kind !== StepKind.JOB)
-    return { failure: judgeStep(run, step, census), isUp: isSettled(census), isProven: isProven(run, step, census) }
-  // A job may run for hours.
-  const isUp = census.started >= Math.min(1, census.wanted)
-  return { failure: judgeStart(run, step, census, CRASHES_AT_FIRST_START), isUp, isProven: true }
+  if (step.kind === StepKind.JOB) {
+    // A job may run for hours, so the release does not wait for its end.
+    const hasStarted = census.started >= Math.min(1, census.wanted)
+    return { step, cause: judgeStart(run, step, census, CRASHES_AT_FIRST_START), hasStarted, isProven: true }
+  }
+  const cause = judgeStep(run, step, census)
+  return { step, cause, hasStarted: isSettled(census), isProven: isProven(run, step, census) }
 }
 
-function close(run: Run, state: ReleaseState, failure?: Failure): void {
+function close(run: Run, state: ReleaseState, cause?: ReleaseCause): void {
   const steps = run.release.steps.map((step) => (hasEnded(step) ? step : { ...step, state: StepState.SKIPPED }))
-  run.change({
-    state,
-    steps,
-    endedAtMs: run.context.dateMs,
-    error: failure?.error ?? '',
-    failedTaskId: failure?.taskId ?? '',
-  })
+  run.change({ state, steps, endedAtMs: run.context.dateMs })
+  if (cause !== undefined) run.setCause(cause)
 }

@@ -9,7 +9,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
-import { isSameService } from '../../orchestrator/same-spec.ts'
+import { isSameService } from '../../task-rules/same-spec.ts'
 import { withRunningState } from '../../service-versions.ts'
 import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../store/index.ts'
 

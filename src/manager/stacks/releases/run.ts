@@ -8,23 +8,28 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
 import type { Random } from '../../../shared/base/random.ts'
+import { type ReleaseCause, formatReleaseCause, findBlamedTaskId } from '../../../shared/causes/releases.ts'
+import { keepsCauses } from '../../causes.ts'
+import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import type { Answers } from './answers.ts'
 import type { Circumstances } from './observe.ts'
 import { isAwaited } from './order.ts'
-import { contentOf, findService } from './records.ts'
+import { contentOf, findService, isChange } from './records.ts'
 import type { Writer } from './writes.ts'
 
 /** Further notes are dropped. */
 const MAX_NOTES = 50
+
+const MAX_ERROR_LENGTH = 1_000
 
 /** What the leader has seen of lost nodes during one release: see outages.ts. The next leader starts without it. */
 export class RunMemory {
   /** Since then, the new tasks seem to fail. */
   failsSinceMs: number | undefined
   unsteadyUntilMs = 0
-  /** The ids of the stack's nodes that were down at the last look. */
+  /** The ids of the stack's nodes that were down in the last round. */
   lostNodes = ''
   /** By the name of a step. */
   readonly excusedUntilMs = new Map<string, number>()
@@ -32,6 +37,8 @@ export class RunMemory {
   readonly ignoredAnswers = new Map<string, Answers>()
   /** When errors were last added to them. */
   ignoredAtMs = 0
+  /** The names of the steps with `lostDependency`, while the feature level does not allow that field. */
+  readonly lostDependencies = new Set<string>()
 }
 
 export interface RunContext extends Circumstances {
@@ -78,6 +85,16 @@ export class Run {
     return this.content.services.find((each) => each.name === name) ?? ReleaseService.create({ name })
   }
 
+  /** Returns the step that creates, updates or removes the service. */
+  changeOf(name: string): ReleaseStep | undefined {
+    return this.#release.steps.find((step) => step.name === name && isChange(step))
+  }
+
+  /** Returns true if the service did not exist before the release. */
+  creates(name: string): boolean {
+    return this.entryOf(name).before === undefined
+  }
+
   /** Returns true for the step of a job that services wait for. */
   isMigration({ kind, name }: ReleaseStep): boolean {
     return kind === StepKind.JOB && isAwaited(this.entryOf(name), this.content.services)
@@ -105,6 +122,17 @@ export class Run {
     this.changeStep(step, { state })
   }
 
+  /** Records why the release has failed or was cancelled. */
+  setCause(cause: ReleaseCause): void {
+    const bounded = 'quote' in cause ? { ...cause, quote: shorten(cause.quote ?? '', MAX_ERROR_LENGTH) } : cause
+    this.change({
+      error: shorten(formatReleaseCause(bounded), MAX_ERROR_LENGTH),
+      failedTaskId: findBlamedTaskId(cause),
+      ...(keepsCauses(this.view) && { causeJson: JSON.stringify(bounded) }),
+    })
+  }
+
+  /** Adds a sentence for the user. Viewers read it too. */
   note(text: string): void {
     const { notes } = this.#release
     if (notes.length < MAX_NOTES && !notes.includes(text)) this.change({ notes: [...notes, text] })

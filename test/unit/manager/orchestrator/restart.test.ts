@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RestartCondition, TaskState, type RestartPolicy, type Task } from '../../../../proto/gen/objects.ts'
-import { restartDelayMs, shouldRestart } from '../../../../src/manager/orchestrator/restart.ts'
+import { restartDelayMs, shouldRestart } from '../../../../src/manager/task-rules/restart.ts'
 import { NOW_MS, task } from './builders.ts'
 
 const { COMPLETE, FAILED } = TaskState

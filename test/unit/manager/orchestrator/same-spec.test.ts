@@ -9,7 +9,7 @@ import {
   type ContainerSpec,
   type DeepPartial,
 } from '../../../../proto/gen/objects.ts'
-import { isTaskDirty } from '../../../../src/manager/orchestrator/dirty.ts'
+import { isTaskDirty } from '../../../../src/manager/task-rules/dirty.ts'
 
 type Container = DeepPartial<ContainerSpec>
 

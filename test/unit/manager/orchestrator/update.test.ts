@@ -9,7 +9,7 @@ import {
   type UpdateConfig,
 } from '../../../../proto/gen/objects.ts'
 import { decideUpdate, UpdateProgress, type UpdateDecision } from '../../../../src/manager/orchestrator/update.ts'
-import { updateConfigOf } from '../../../../src/manager/orchestrator/update-status.ts'
+import { updateConfigOf } from '../../../../src/manager/task-rules/update-status.ts'
 import { NOW_MS, service, task } from './builders.ts'
 
 const { PENDING, RUNNING, COMPLETE, FAILED, SHUTDOWN } = TaskState

@@ -8,7 +8,7 @@ import { formatStack } from '../../../../src/shared/compose/export.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
-import { isSameService } from '../../../../src/manager/orchestrator/same-spec.ts'
+import { isSameService } from '../../../../src/manager/task-rules/same-spec.ts'
 import { validateFields } from '../../../../src/shared/service-spec/index.ts'
 
 const STACK = { 'com.docker.stack.namespace': 'shop' }

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { ReleasePlan } from '../../../../../src/shared/api-types/releases.ts'
 import { EssaimError } from '../../../../../src/shared/base/errors.ts'
-import { isSameService } from '../../../../../src/manager/orchestrator/same-spec.ts'
+import { isSameService } from '../../../../../src/manager/task-rules/same-spec.ts'
 import {
   ReleaseScene,
   toRequest,

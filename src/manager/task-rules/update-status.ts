@@ -5,6 +5,9 @@
 import { FailureAction, UpdateOrder, UpdateState, type Service, type UpdateConfig } from '../../../proto/gen/objects.ts'
 import { needsStopFirst } from '../volumes/index.ts'
 
+/** Docker's default. */
+export const DEFAULT_MONITOR_MS = 5_000
+
 const NO_CONFIG: UpdateConfig = {
   parallelism: 1,
   delayNs: 0,

@@ -7,7 +7,7 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
+import { findTaskCause } from '../../shared/causes/tasks.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -36,7 +36,7 @@ export function hasCrashed(task: Task): boolean {
 }
 
 export function hasEndedWithNode(task: Task): boolean {
-  return task.status?.error.endsWith(NODE_WENT_DOWN) === true
+  return findTaskCause(task.status)?.code === 'node-down'
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */

@@ -1,0 +1,61 @@
+/** Finds changes that a user or the orchestrator has made to the objects of a running release. */
+import { StepState, UpdateState } from '../../../../proto/gen/objects.ts'
+import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task } from '../../../../proto/gen/objects.ts'
+import type { ReleaseCause } from '../../../shared/causes/releases.ts'
+import { findFailedTaskId } from '../../../shared/causes/tasks.ts'
+import { createdAtMs, hasCrashed } from '../../task-rules/task-life.ts'
+import { blameTask } from './observe.ts'
+import { isSameVersion } from './records.ts'
+import type { Run } from './run.ts'
+import type { ReleaseVerdict } from './step-result.ts'
+
+/** Returns a verdict if somebody else has changed or removed a service or a new network that the release is about. */
+export function findInterference(run: Run): ReleaseVerdict | undefined {
+  // During the first build, `stack rm` finds nothing else.
+  if (run.content.created.some(({ kind, id }) => kind === 'network' && run.view.get('network', id) === undefined))
+    return { cause: { code: 'network-removed' }, service: '' }
+  for (const entry of run.content.services) {
+    const verdict = checkService(run, entry)
+    if (verdict !== undefined) return verdict
+  }
+  return undefined
+}
+
+function checkService(run: Run, entry: ReleaseService): ReleaseVerdict | undefined {
+  const { name, preStartOf } = entry
+  if (isMissing(run, entry)) return { cause: { code: 'service-removed', service: name }, service: '' }
+  const step = run.changeOf(name)
+  if (step === undefined || preStartOf !== '') return undefined
+  const service = run.serviceOf(name)
+  if (isSameVersion(expectedSpec(run, entry), service?.spec)) return undefined
+
+  const cause = service && findRollbackCause(run, step, service)
+  if (cause !== undefined) return { cause, service: name }
+  return { cause: { code: 'service-changed', service: name, user: service?.changedBy ?? '' }, service: '' }
+}
+
+const expectedSpec = (run: Run, { name, spec, before }: ReleaseService): ServiceSpec | undefined =>
+  run.changeOf(name)?.startedAtMs === 0 ? before : spec
+
+/**
+ * Returns true if somebody else has removed a service of the release. The release itself removes the finished jobs of
+ * `pre_start`. A service that is not in the file may go: a renamed database even waits for that.
+ */
+export function isMissing(run: Run, entry: ReleaseService): boolean {
+  if (entry.isLeftover) return false
+  if (entry.preStartOf !== '' && run.changeOf(entry.name)?.state !== StepState.RUNNING) return false
+  return expectedSpec(run, entry) !== undefined && run.serviceOf(entry.name) === undefined
+}
+
+/** With `failure_action: rollback`, the orchestrator may have restored the service before the release saw the crash. */
+export function findRollbackCause(run: Run, step: ReleaseStep, service: Service): ReleaseCause | undefined {
+  const { updateStatus } = service
+  const isRolledBack = updateStatus !== undefined && updateStatus.state >= UpdateState.ROLLBACK_STARTED
+  if (step.startedAtMs === 0 || !isRolledBack) return undefined
+  const task = run.view.get('task', findFailedTaskId(updateStatus) ?? '') ?? findCrashSince(run, service, step)
+  return task && blameTask(service, task)
+}
+
+function findCrashSince(run: Run, { id }: Service, { startedAtMs }: ReleaseStep): Task | undefined {
+  return [...run.view.tasks({ serviceId: id })].find((task) => hasCrashed(task) && createdAtMs(task) >= startedAtMs)
+}

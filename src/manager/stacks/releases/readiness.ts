@@ -1,0 +1,85 @@
+/** Decides when a step of a release may start: its phase must have come, and its dependencies must be ready. */
+import { DependencyCondition, StepKind, StepState } from '../../../../proto/gen/objects.ts'
+import type { ReleaseDependency, ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
+import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/releases.ts'
+import { parsePolicies } from '../../automation/policy.ts'
+import { CRASHES_AT_FIRST_START } from './judge.ts'
+import { findFailure, observe, type TaskCensus } from './observe.ts'
+import { hasEnded, isWrite, listServices } from './records.ts'
+import type { Run } from './run.ts'
+import { isScheduled } from './specs.ts'
+import { type StepResult, CONTINUE, failed } from './step-result.ts'
+
+type Readiness =
+  | { readonly kind: 'ready' | 'waiting' }
+  /** Without `reason`, the dependency is gone, or its own step has failed. */
+  | { readonly kind: 'failed'; readonly reason?: ReleaseCause }
+
+const READY: Readiness = { kind: 'ready' }
+const WAITING: Readiness = { kind: 'waiting' }
+
+/** Steps of one phase run at the same time. A phase begins when the earlier ones have ended. */
+export function isDue(steps: readonly ReleaseStep[], step: ReleaseStep): boolean {
+  const phase = phaseOf(steps, step)
+  return steps.slice(0, steps.indexOf(step)).every((each) => hasEnded(each) || phaseOf(steps, each) === phase)
+}
+
+/** A removal that makes room for another service belongs to the updates. */
+export function phaseOf(steps: readonly ReleaseStep[], step: ReleaseStep): StepKind {
+  const makesRoom = step.kind === StepKind.REMOVE && steps.indexOf(step) < steps.findLastIndex(isWrite)
+  return isWrite(step) || makesRoom ? StepKind.UPDATE : step.kind
+}
+
+/** Calls `start` if the step may make its change now. Fails if a dependency that it requires will never be ready. */
+export function startWhenReady(run: Run, step: ReleaseStep, start: () => StepResult): StepResult {
+  // The cluster may have been without a leader for long, or restored from a backup.
+  if (run.nowMs >= run.release.deadlineMs) return CONTINUE
+  // The autoscaler wakes such services for a release: a migration needs its database, and new tasks must be judged.
+  if (listServices(run.view, run.release.stack).some(sleepsWithStack)) return CONTINUE
+
+  for (const need of step.needs) {
+    const readiness = checkDependency(run, need)
+    if (readiness.kind === 'waiting') return CONTINUE
+    if (readiness.kind !== 'failed') continue
+    const { reason } = readiness
+    if (!need.optional)
+      return failed({
+        code: 'dependency-failed',
+        service: step.name,
+        dependency: need.service,
+        ...(reason && { reason }),
+      })
+    run.note(`${step.name} did not wait for ${need.service}: ${reason ? formatPublicCause(reason) : 'it has failed'}`)
+  }
+  return start()
+}
+
+function sleepsWithStack({ spec, scaling }: Service): boolean {
+  return scaling?.replicas === 0 && parsePolicies(spec).scale?.withStack === true
+}
+
+function checkDependency(run: Run, { service: name, condition }: ReleaseDependency): Readiness {
+  const step = run.changeOf(name)
+  if (step?.state === StepState.PENDING) return WAITING
+  const isChanging = step?.state === StepState.RUNNING
+  if (condition === DependencyCondition.AFTER) return isChanging ? WAITING : READY
+
+  const service = run.serviceOf(name)
+  if (service === undefined || step?.state === StepState.FAILED) return { kind: 'failed' }
+  if (isScheduled(service)) return READY
+  const census = observe(run.view, service)
+  if (countFulfilling(census, condition) >= census.wanted) return READY
+  // Its own step reports its failure.
+  if (isChanging) return WAITING
+
+  const sinceMs = run.release.meta?.createdAtMs ?? 0
+  const reason = findFailure(run, census, { sinceMs, crashes: CRASHES_AT_FIRST_START })
+  return reason === undefined ? WAITING : { kind: 'failed', reason }
+}
+
+/** Returns the number of slots that fulfil the condition. A job has no health, so it only has to start. */
+function countFulfilling(census: TaskCensus, condition: DependencyCondition): number {
+  if (condition === DependencyCondition.COMPLETED) return census.completed
+  const needsHealth = condition === DependencyCondition.HEALTHY && census.service.jobStatus === undefined
+  return needsHealth ? census.ready : census.started
+}

@@ -1,0 +1,170 @@
+/** The steps that run a job, update or remove a service, and watch the new tasks. */
+import { FailureAction, StepKind, StepState, UpdateState } from '../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
+import { EssaimError } from '../../../shared/base/errors.ts'
+import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/releases.ts'
+import { isPaused, updateStarted } from '../../task-rules/update-status.ts'
+import { failureActionOf, isProven } from './judge.ts'
+import { judgeStart, judgeStep } from './judge.ts'
+import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
+import { listWaiting } from './order.ts'
+import { lacksService } from './outages.ts'
+import { startWhenReady, phaseOf } from './readiness.ts'
+import { hasEnded } from './records.ts'
+import type { Run } from './run.ts'
+import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
+import { noteFewRequests } from './traffic.ts'
+import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
+
+/** For a job that is restarted without a limit. */
+const JOB_ATTEMPTS = 3
+/** A job that no service waits for may be a batch of many hours. After this time, it runs on without the release. */
+const UNAWAITED_JOB_MS = 5 * 60_000
+/** The tasks of a pruned service may have a grace period of hours. If nothing needs their place, they stop without the release. */
+const LAST_STOP_MS = 60_000
+
+export function advanceJob(run: Run, step: ReleaseStep): StepResult {
+  if (step.state === StepState.PENDING) return startWhenReady(run, step, () => write(run, step))
+  const service = run.serviceOf(step.name)
+  if (hasEnded(step) || service === undefined) return CONTINUE
+  const census = observe(run.view, service)
+  if (isSettled(census)) {
+    run.end(step)
+    return CONTINUE
+  }
+
+  const attempts = service.spec?.task?.restart?.maxAttempts ? Infinity : JOB_ATTEMPTS
+  const cause = judgeStart(run, step, census, attempts)
+  if (cause !== undefined) return giveUpJob(run, step, service, cause)
+  if (!run.isMigration(step) && run.nowMs - step.startedAtMs > UNAWAITED_JOB_MS) {
+    run.end(step)
+    run.note(`the job ${step.name} still runs; the release did not wait for it, because no service does`)
+  }
+  return CONTINUE
+}
+
+/** A failed job fails the release, unless all services that wait for it have `required: false`. */
+function giveUpJob(run: Run, step: ReleaseStep, job: Service, cause: ReleaseCause): StepResult {
+  const waiting = listWaiting(run.entryOf(step.name), run.content.services)
+  const isOptional = waiting.length > 0 && waiting.every(({ optional }) => optional)
+  if (!isOptional) return failed(cause, step.name)
+  run.end(step, StepState.FAILED)
+  run.note(`${formatPublicCause(cause)}; no service requires it`)
+  return stopJob(run.view, job) ? WROTE : CONTINUE
+}
+
+/** A step that is done is still judged, until the watch has ended. */
+export function advanceUpdate(run: Run, step: ReleaseStep): StepResult {
+  if (step.state === StepState.PENDING) return startWhenReady(run, step, () => write(run, step))
+  if (!step.watched) {
+    if (!hasEnded(step)) run.end(step)
+    return CONTINUE
+  }
+  const service = run.serviceOf(step.name)
+  const hasWatchEnded = run.release.steps.some((each) => each.kind === StepKind.WATCH && hasEnded(each))
+  if (hasWatchEnded || service === undefined || step.state === StepState.FAILED) return CONTINUE
+  return followUpdate(run, step, service)
+}
+
+function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult {
+  const census = observe(run.view, service)
+  const cause = judgeStep(run, step, census)
+  if (cause !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return failed(cause, step.name)
+
+  // The orchestrator has paused the update for a crash that a lost node excuses.
+  if (cause === undefined && isPaused(service) && !lacksService(run, step)) {
+    run.view.update('service', updateStarted(service, run.nowMs))
+    return WROTE
+  }
+
+  const tolerated = findToleratedFailure(run, step, census, cause)
+  if (tolerated !== undefined) {
+    run.end(step, StepState.FAILED)
+    run.note(`${formatPublicCause(tolerated)}; the release continues, as the update_config of ${step.name} allows`)
+  } else if (!hasEnded(step) && isSettled(census)) run.end(step)
+  return CONTINUE
+}
+
+/**
+ * Returns a failure that `update_config` allows, once the update can get no further. The step would otherwise never end:
+ * a slot whose new task keeps failing never settles, and with start-first it keeps its old task.
+ *
+ * @param cause a failure that `failure_action: continue` has allowed
+ */
+function findToleratedFailure(
+  run: Run,
+  step: ReleaseStep,
+  census: TaskCensus,
+  cause: ReleaseCause | undefined,
+): ReleaseCause | undefined {
+  const hasTriedAllSlots = run.creates(step.name) || census.service.updateStatus?.state === UpdateState.COMPLETED
+  if (cause !== undefined) return hasTriedAllSlots || census.outdated === 0 ? cause : undefined
+  if (!hasTriedAllSlots || isSettled(census)) return undefined
+  // This finds the failures that stay within `max_failure_ratio`.
+  return judgeStep(run, step, census, 0)
+}
+
+/** Creates or updates the service of a step. */
+function write(run: Run, step: ReleaseStep): StepResult {
+  const entry = run.entryOf(step.name)
+  const { spec } = entry
+  if (spec === undefined) return CONTINUE
+  // A migration must not run twice at the same time, so its earlier run has to end first.
+  if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, step.name)) return CONTINUE
+
+  const forceUpdate = run.serviceOf(step.name)?.spec?.task?.forceUpdate ?? 0
+  const task = spec.task && { ...spec.task, forceUpdate }
+  return attempt(step, () => {
+    const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
+    if (step.watched) awaitPorts(run.view, service)
+    if (run.isMigration(step)) awaitNode(run.view, service)
+    run.start(step, service.id)
+  })
+}
+
+/** The cluster may have changed since the plan. The checks come before the write, so a refusal leaves nothing behind. */
+function attempt({ name }: ReleaseStep, change: () => void): StepResult {
+  try {
+    change()
+    return WROTE
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    return failed({ code: 'change-refused', service: name, errorCode: error.code, quote: error.message }, name)
+  }
+}
+
+/** Ends when the new tasks of every service have proven themselves. Their own steps report failures. */
+export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
+  if (hasEnded(watch)) return CONTINUE
+  if (watch.state === StepState.PENDING) run.start(watch)
+  const watched = run.release.steps.flatMap((step) => {
+    const service = step.watched && step.state === StepState.DONE ? run.serviceOf(step.name) : undefined
+    return service ? { step, census: observe(run.view, service) } : []
+  })
+  const unproven = watched.filter(({ step, census }) => !isProven(run, step, census))
+  if (unproven.length > 0) return CONTINUE
+  for (const { step, census } of watched) noteFewRequests(run, step, census)
+  run.end(watch)
+  return CONTINUE
+}
+
+export function advanceRemoval(run: Run, step: ReleaseStep): StepResult {
+  if (step.state === StepState.PENDING) return startWhenReady(run, step, () => remove(run, step))
+  if (hasEnded(step)) return CONTINUE
+  const makesRoom = phaseOf(run.release.steps, step) !== StepKind.REMOVE
+  const isOverdue = !makesRoom && run.nowMs - step.startedAtMs > LAST_STOP_MS
+  if (isOverdue || findLiveTask(run.view, step.serviceId, false) === undefined) run.end(step)
+  return CONTINUE
+}
+
+function remove(run: Run, step: ReleaseStep): StepResult {
+  const service = run.serviceOf(step.name)
+  if (service === undefined) {
+    run.end(step)
+    return CONTINUE
+  }
+  return attempt(step, () => {
+    dropService(run.writer, service)
+    run.start(step, service.id)
+  })
+}

@@ -1,0 +1,141 @@
+/**
+ * Why a release has failed or was cancelled, as a code with facts, and the sentence for each code.
+ *
+ * Codes and facts are part of the API (docs/reference/causes.md). Text from another program or from the user's files goes
+ * into the fact `quote`, which viewers and alerts do not get.
+ */
+import type { Release } from '../../../proto/gen/objects.ts'
+import { formatDuration } from '../base/units.ts'
+import { toPublicError, formatTaskError } from './task-sentences.ts'
+import type { TaskError } from './tasks.ts'
+
+interface OfService {
+  readonly service: string
+}
+
+interface OfTask extends OfService {
+  /** '' if the task is gone. */
+  readonly taskId: string
+}
+
+interface Quoting {
+  readonly quote?: string
+}
+
+/** `count` of the new tasks' `requests` went wrong, and `oldCount` of the old tasks' `oldRequests`. */
+export interface RequestCounts {
+  readonly count: number
+  readonly requests: number
+  readonly oldCount: number
+  readonly oldRequests: number
+}
+
+type Cause<Code extends string, Facts = unknown> = { readonly code: Code } & Facts
+
+export type ReleaseCause =
+  | Cause<'task-failed' | 'job-failed' | 'cannot-start', OfTask & { readonly task: TaskError }>
+  /** `task-ended`: with the exit code 0, although it is no job. */
+  | Cause<'task-ended' | 'task-interrupted' | 'job-interrupted' | 'update-paused', OfTask>
+  | Cause<'server-errors', OfTask & RequestCounts>
+  /** Without `reason`, the dependency is gone, or its own step has failed. */
+  | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
+  | Cause<'build-failed', OfService & Quoting>
+  | Cause<'change-refused', OfService & Quoting & { readonly errorCode: string }>
+  | Cause<'images-failed' | 'copy-failed' | 'internal-error', Quoting>
+  /** `service` and `progress` are those of the open step. Both may be ''. */
+  | Cause<'timed-out', OfService & { readonly limitMs: number; readonly progress: string }>
+  /** `user` is '' for the local socket. */
+  | Cause<'cancelled', { readonly user: string }>
+  | Cause<'service-changed', OfService & { readonly user: string }>
+  | Cause<'service-removed', OfService>
+  | Cause<'network-removed' | 'superseded'>
+
+const CANCELLATIONS: readonly ReleaseCause['code'][] = [
+  'cancelled',
+  'service-changed',
+  'service-removed',
+  'network-removed',
+  'superseded',
+]
+
+/** Returns true if somebody has stopped the release, so that its content is not to blame. */
+export const isCancellation = ({ code }: ReleaseCause): boolean => CANCELLATIONS.includes(code)
+
+/** Returns the id of the task whose log explains the failure, or '' if there is none. */
+export function findBlamedTaskId(cause: ReleaseCause): string {
+  if (cause.code === 'dependency-failed' && cause.reason) return findBlamedTaskId(cause.reason)
+  return 'taskId' in cause ? cause.taskId : ''
+}
+
+/** Returns undefined if the release has not failed, or has done so before feature level 8. */
+export function findReleaseCause({ causeJson }: Release): ReleaseCause | undefined {
+  return causeJson === undefined ? undefined : (JSON.parse(causeJson) as ReleaseCause)
+}
+
+/** Returns the cause for readers who may not see the stack's specs. It quotes nothing. */
+export function toPublicCause(cause: ReleaseCause): ReleaseCause {
+  if (cause.code === 'dependency-failed' && cause.reason) return { ...cause, reason: toPublicCause(cause.reason) }
+  if ('task' in cause) return { ...cause, task: toPublicError(cause.task) }
+  if (!('quote' in cause)) return cause
+  const { quote: _quote, ...facts } = cause
+  return facts
+}
+
+/** Returns the sentence for the notes of a release, which viewers read too. */
+export const formatPublicCause = (cause: ReleaseCause): string => formatReleaseCause(toPublicCause(cause))
+
+/** Returns the clause that follows "the release has failed:". It is one long switch, so that no code can lack a sentence. */
+export function formatReleaseCause(cause: ReleaseCause): string {
+  switch (cause.code) {
+    case 'task-failed':
+      return `a task of ${cause.service} has failed: ${formatTaskError(cause.task)}`
+    case 'job-failed':
+      return `the job ${cause.service} has failed: ${formatTaskError(cause.task)}`
+    case 'cannot-start':
+      return `${cause.service} cannot start: ${formatTaskError(cause.task)}`
+    case 'task-ended':
+      return `a task of ${cause.service} has ended with the exit code 0; if it is meant to run once, give it restart: "no"`
+    case 'task-interrupted':
+      return `a task of ${cause.service} was interrupted`
+    case 'job-interrupted':
+      return `the job ${cause.service} was interrupted`
+    case 'update-paused':
+      return `the update of ${cause.service} has stopped, because a new task has failed`
+    case 'server-errors':
+      return `the new tasks of ${cause.service} answered ${formatShare(cause)} with a server error${formatOldShare(cause)}`
+    case 'dependency-failed':
+      return `${cause.service} waits for ${cause.dependency}, but ${cause.reason ? formatReleaseCause(cause.reason) : 'it has failed'}`
+    case 'build-failed':
+      return cause.quote ?? `the build of ${cause.service} has failed`
+    case 'change-refused':
+      return `${cause.service} cannot be changed: ${cause.quote ?? cause.errorCode}`
+    case 'images-failed':
+      return cause.quote ?? 'its images could not be brought to the nodes'
+    case 'copy-failed':
+      return cause.quote ?? 'its volumes could not be copied'
+    case 'internal-error':
+      return cause.quote ?? 'one of its steps could not be stored'
+    case 'timed-out': {
+      const limit = formatDuration(Math.round(cause.limitMs / 1000) * 1e9)
+      const step = [cause.service, cause.progress].filter(Boolean).join(': ')
+      return `the release did not end within ${limit}${step && ` (${step})`}`
+    }
+    case 'cancelled':
+      return `it was cancelled${formatUser(cause.user)}`
+    case 'service-changed':
+      return `${cause.service} was changed${formatUser(cause.user)} during the release`
+    case 'service-removed':
+      return `${cause.service} was removed during the release`
+    case 'network-removed':
+      return 'its network was removed during the release'
+    case 'superseded':
+      return 'a later change came before all its tasks had started'
+  }
+}
+
+const formatUser = (user: string): string => (user === '' ? '' : ` by ${user}`)
+
+const formatShare = ({ count, requests }: RequestCounts): string => `${count} of ${requests} requests`
+
+const formatOldShare = ({ oldCount, oldRequests }: RequestCounts): string =>
+  oldRequests === 0 ? '' : `; the old tasks did so for ${oldCount} of ${oldRequests}`

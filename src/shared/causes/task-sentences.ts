@@ -1,0 +1,75 @@
+/** Says in plain words why a task has failed or waits. */
+import type { TaskStatus } from '../../../proto/gen/objects.ts'
+import { NODE_OUT_OF_MEMORY } from '../base/node-down.ts'
+import { type TaskCause, type TaskError, findTaskCause, lackedMemory } from './tasks.ts'
+
+/** A shell reports a signal as 128 plus its number. */
+const EXIT_MEANINGS: Readonly<Record<number, string>> = {
+  126: 'the command cannot be executed',
+  127: 'command not found',
+  134: 'aborted',
+  137: 'killed',
+  139: 'segmentation fault',
+  143: 'terminated',
+}
+
+/** The errors of these causes quote a spec or another program, and so may contain a password. */
+const FIXED_SENTENCES: Readonly<Partial<Record<TaskCause['code'], string>>> = {
+  'no-address': 'it gets no address or port',
+  'no-such-image': 'its image cannot be fetched',
+  'cannot-run-command': 'its command cannot be run',
+  'disk-full': 'its node has no space left',
+  other: 'its node reports an error',
+}
+
+/** Returns the error of a task with its cause, or undefined if it has none. */
+export function findTaskError(status: Pick<TaskStatus, 'error' | 'cause'> | undefined): TaskError | undefined {
+  const cause = findTaskCause(status)
+  return status && cause && { error: status.error, cause }
+}
+
+/** Returns the error for readers who may not see the task's spec. It quotes nothing. */
+export function toPublicError({ error, cause }: TaskError): TaskError {
+  return { error: FIXED_SENTENCES[cause.code] ?? error, cause }
+}
+
+/** Returns a clause about one task, such as "it exited with status 3". */
+export function formatTaskError({ error, cause }: TaskError): string {
+  switch (cause.code) {
+    case 'exited': {
+      const meaning = EXIT_MEANINGS[cause.exitCode]
+      return `it exited with status ${cause.exitCode}${meaning === undefined ? '' : ` (${meaning})`}`
+    }
+    case 'unhealthy':
+      return `its health check failed${formatKill(cause)}`
+    case 'out-of-memory':
+      return `it ran out of memory (${formatMemoryLimit(cause)})`
+    case 'node-out-of-memory':
+      return `it ran out of memory (${NODE_OUT_OF_MEMORY})`
+    case 'node-down':
+      return 'its machine lost power or was restarted'
+    default:
+      return error
+  }
+}
+
+/** Returns a clause about a service whose tasks keep failing in this way, such as "it exits with code 3". */
+export function formatLastingError({ error, cause }: TaskError): string {
+  switch (cause.code) {
+    case 'exited':
+      return `it exits with code ${cause.exitCode}`
+    case 'unhealthy':
+      return `its health check fails${formatKill(cause)}`
+    case 'out-of-memory':
+      return `it runs out of memory (${formatMemoryLimit(cause)})`
+    case 'node-out-of-memory':
+      return `it runs out of memory (${NODE_OUT_OF_MEMORY})`
+    default:
+      return formatTaskError({ error, cause })
+  }
+}
+
+const formatKill = (cause: TaskCause): string => (lackedMemory(cause) ? '; a process was killed: out of memory' : '')
+
+export const formatMemoryLimit = ({ limitBytes }: { readonly limitBytes: number }): string =>
+  `limit ${Math.round(limitBytes / 2 ** 20)} MiB`

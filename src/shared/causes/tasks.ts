@@ -1,0 +1,79 @@
+/**
+ * Why a task has failed or waits, as a code with facts.
+ *
+ * Whoever writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's wording,
+ * which scripts expect in `service ps`.
+ */
+import type { StoredTaskCause, TaskStatus, UpdateStatus } from '../../../proto/gen/objects.ts'
+import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
+
+/** Causes that have no facts. */
+const PLAIN_CODES = [
+  'no-address',
+  'no-suitable-node',
+  'node-unsuitable',
+  'volume-unavailable',
+  'no-such-image',
+  'cannot-run-command',
+  'disk-full',
+  'port-closed',
+  'other',
+] as const
+
+const DATABASE_HOLDERS = ['container', 'old-task', 'replica', 'other-service', 'lost-node'] as const
+
+/** Who uses the files that a database server waits for. An `old-task` is of the same slot, and a `replica` of another. */
+export type DatabaseHolder = (typeof DATABASE_HOLDERS)[number]
+
+export type TaskCause =
+  | { readonly code: (typeof PLAIN_CODES)[number] }
+  | { readonly code: 'exited' | 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
+  | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
+  /** `lackedMemory`: the kernel had killed one of its processes. */
+  | { readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean }
+  /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
+  | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
+
+/** The two fields of a task's status that say what is wrong. */
+export interface TaskError {
+  readonly error: string
+  readonly cause: TaskCause
+}
+
+/** Turns a stored or reported cause into a valid one. Nodes are not trusted, and a later build may have further codes. */
+export function parseTaskCause(stored: StoredTaskCause): TaskCause {
+  const { code, exitCode = 0, limitBytes = 0, lackedMemory = false, service = '' } = stored
+  switch (code) {
+    case 'exited':
+    case 'node-down':
+    case 'node-out-of-memory':
+      return { code, exitCode }
+    case 'out-of-memory':
+      return { code, exitCode, limitBytes }
+    case 'unhealthy':
+      return { code, exitCode, lackedMemory }
+    case 'database-in-use': {
+      const holder = DATABASE_HOLDERS.find((known) => known === stored.holder) ?? 'container'
+      return { code, holder, service: /^[\w.-]{1,255}$/.test(service) ? service : '' }
+    }
+    default:
+      return { code: PLAIN_CODES.find((known) => known === code) ?? 'other' }
+  }
+}
+
+/** Returns the cause of a task's error, or undefined if it has no error. */
+export function findTaskCause(status: Pick<TaskStatus, 'error' | 'cause'> | undefined): TaskCause | undefined {
+  if (status === undefined || status.error === '') return undefined
+  return status.cause === undefined ? translateTaskError(status.error) : parseTaskCause(status.cause)
+}
+
+/** Returns true if the kernel has killed a process of the task, for its own limit or for that of its node. */
+export function lackedMemory(cause: TaskCause | undefined): boolean {
+  if (cause?.code === 'unhealthy') return cause.lackedMemory
+  return cause?.code === 'out-of-memory' || cause?.code === 'node-out-of-memory'
+}
+
+/** Returns the id of the task that has paused an update or rolled it back, or undefined if none has. */
+export function findFailedTaskId(status: UpdateStatus | undefined): string | undefined {
+  return status && (status.failedTaskId ?? translateUpdateMessage(status.message))
+}
