@@ -1,20 +1,22 @@
 /**
  * Upgrades a running cluster from the previous build to this one, node by node, under load. It has a deployer with a
- * stack behind the HTTP ingress, a local and a replicated volume, and backups.
+ * stack behind the HTTP ingress, a stack that follows git, a local and a replicated volume, and backups.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { PRODUCT, runCommand, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
+import { GitScene, siteFiles } from '../kit/git.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { buildPrevious, PREVIOUS_COMMIT } from '../kit/previous-build.ts'
 import { protectedVolume, replicated } from '../kit/replicated.ts'
 import { startLoad } from '../kit/steady-load.ts'
-import { TestUsers } from '../kit/users.ts'
+import type { TestUsers } from '../kit/users.ts'
 import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const IMAGE = 'upgrade:1'
+const BLOG_HOST = 'blog.example.org'
 const MANAGERS = ['m1', 'm2', 'm3']
 /** Each version gets to be a worker and a manager beside the other version. */
 const ORDER = ['w1', 'm1', 'm2', 'm3', 'w2']
@@ -34,6 +36,7 @@ services:
         traefik.http.services.site.loadbalancer.server.port: 80
 `
 let cluster: TestCluster
+let git: GitScene
 let users: TestUsers
 let m1: TestHost
 
@@ -112,6 +115,13 @@ async function addDeployer(): Promise<void> {
   await users.run('ci', 'docker load --input shop.tar\ndocker stack deploy --compose-file shop.yml shop')
 }
 
+async function followRepository(): Promise<void> {
+  await cluster.importDemoImage('base:1', [m1])
+  git.commit('blog', siteFiles(BLOG_HOST, 'one', '    volumes: [uploads:/www/cgi-bin]\nvolumes: { uploads: }\n'))
+  await oldEssaim(`stack grant blog --image base --domain ${BLOG_HOST}`)
+  await git.run(`${buildPrevious()}/bin/essaim stack deploy ${git.flags('blog')} blog`)
+}
+
 const readLog = async (service: string): Promise<string> => {
   const { host, container } = await runningTask(cluster, m1, service)
   return host.docker('exec', container, '/busybox', 'cat', '/data/log')
@@ -122,22 +132,21 @@ const askShop = ({ address }: TestHost): Promise<string> =>
   cluster.curl(`http://${address}/`, '--fail', '--header', 'Host: shop.example.org')
 
 before(async () => {
-  cluster = await TestCluster.start({ name: 'e2up', prefix: '198.18.141', hosts: ORDER, product: buildPrevious() })
+  cluster = await TestCluster.start({ name: 'e2up', prefix: '198.18.141', hosts: ORDER.toSorted(), product: buildPrevious() })
   m1 = cluster.host('m1')
-  users = new TestUsers(cluster, m1)
+  git = await GitScene.attach(cluster)
+  users = git.users
   await cluster.formSwarm(MANAGERS)
   await createServices()
   await addDeployer()
+  await followRepository()
   for (const name of ['db', 'files']) await untilLog(name, 'started')
   await protectedVolume(m1, 'files')
   await oldEssaim(`backup enable --to ${join(users.folder, 'backups')} --schedule @yearly`)
   for (const name of ['db', 'files']) await backupsOf(m1, name)
   await oldEssaim('backup now db files')
 })
-after(async () => {
-  users[Symbol.dispose]()
-  await cluster[Symbol.asyncDispose]()
-})
+after(() => git[Symbol.asyncDispose]())
 
 test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails and no container restarts`, async () => {
   await eventually('five tasks', async () =>
@@ -168,6 +177,12 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
   assert.ok(answered > 100, `only ${answered} requests were answered`)
   assert.deepEqual({ containers: await containers(), tasks: await tasks(m1) }, atStart)
   assert.equal((await m1.docker('config', 'ls', '--quiet')).split('\n').length, ORDER.length)
+})
+
+test('a stack that follows git deploys its next commit without a question', async () => {
+  const { State, Error } = await git.push('blog', { 'site/index.html': 'two' })
+  assert.equal(State, 'complete', Error)
+  assert.equal(await git.visit(BLOG_HOST), 'two')
 })
 
 test('the upgraded cluster restores a backup of the previous build', async () => {

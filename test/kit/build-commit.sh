@@ -6,6 +6,6 @@ root=$(dirname "$(readlink -f "$0")")/../..
 git -C "$root" cat-file -e "$1^{commit}" || { echo "commit $1 is missing: run git fetch --unshallow" >&2; exit 1; }
 rm -rf "$2"
 mkdir -p "$2"
-git -C "$root" archive "$1" bin dashboard proto scripts src package.json tsconfig.json | tar -x -C "$2"
+git -C "$root" archive "$1" | tar -x -C "$2"
 ln -s "$(readlink -f "$root/node_modules")" "$2/node_modules"
 "$root/node_modules/node/bin/node" "$2/scripts/build.ts"

@@ -84,8 +84,17 @@ export class GitScene implements AsyncDisposable {
 
   /** All hosts are managers. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
   static async start(name: string, hosts: readonly string[] = ['m1']): Promise<GitScene> {
-    const scene = new GitScene(await TestCluster.start({ name, hosts }))
-    const { cluster, users } = scene
+    const cluster = await TestCluster.start({ name, hosts })
+    await Promise.all([cluster.formSwarm(hosts), cluster.importDemoImage('base:1')])
+    const scene = await GitScene.attach(cluster)
+    await scene.run('essaim http enable')
+    return scene
+  }
+
+  /** Adds a git server to a cluster whose first host is a manager. The cluster ends with the scene. */
+  static async attach(cluster: TestCluster): Promise<GitScene> {
+    const scene = new GitScene(cluster)
+    const { users } = scene
     const pem = selfSigned(`IP:${scene.address},IP:${PUBLIC_ADDRESS}`)
     await cluster.network.runOutside(['ip', 'address', 'add', PUBLIC_ADDRESS, 'dev', cluster.network.bridgeName])
     users.write('tls.pem', pem)
@@ -99,8 +108,6 @@ export class GitScene implements AsyncDisposable {
       GIT_TOKEN,
     )
     createInterface(server.stdout!).on('line', (line) => scene.requests.push(JSON.parse(line) as SeenRequest))
-    await Promise.all([cluster.formSwarm(hosts), cluster.importDemoImage('base:1')])
-    await scene.run('essaim http enable')
     await eventually('the git server', async () => scene.requests.length >= 2)
     return scene
   }

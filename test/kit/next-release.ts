@@ -4,9 +4,9 @@ import { buildEdited } from './edited-source.ts'
 export const NEXT_VERSION = '99.0.0'
 
 /** Builds it in the folder, which must not exist. */
-export function buildNextRelease(folder: string): void {
+export function buildNextRelease(folder: string, addedLevels = 1): void {
   buildEdited(folder, [
     { file: 'package.json', find: /"version": "[^"]+"/, put: `"version": "${NEXT_VERSION}"` },
-    { file: 'src/shared/base/feature-level.ts', find: /FEATURE_LEVEL = \d+/, put: '$& + 1' },
+    { file: 'src/shared/base/feature-level.ts', find: /FEATURE_LEVEL = \d+/, put: `$& + ${addedLevels} ` },
   ])
 }

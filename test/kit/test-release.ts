@@ -28,11 +28,12 @@ export class TestRelease {
   /** The package of the checkout. */
   readonly current: string
 
-  constructor(folder: string) {
+  /** @param product a built checkout, which becomes `current` */
+  constructor(folder: string, product = ROOT) {
     this.folder = folder
     this.current = join(
       folder,
-      this.#run(`${process.execPath} ${ROOT}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`),
+      this.#run(`${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`),
     )
     this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }
@@ -44,10 +45,10 @@ export class TestRelease {
     return file
   }
 
-  /** Returns the package of the next release, which has a higher feature level. */
-  buildNext(): string {
+  /** Returns the package of the next release, whose feature level is higher by `addedLevels`. */
+  buildNext(addedLevels = 1): string {
     const next = join(this.folder, 'next')
-    buildNextRelease(next)
+    buildNextRelease(next, addedLevels)
     return this.change(NEXT_VERSION, `rm -r dist ${next}/dist/compile-cache ${next}/dist/*.map; mv ${next}/dist .`)
   }
 
