@@ -132,7 +132,12 @@ const askShop = ({ address }: TestHost): Promise<string> =>
   cluster.curl(`http://${address}/`, '--fail', '--header', 'Host: shop.example.org')
 
 before(async () => {
-  cluster = await TestCluster.start({ name: 'e2up', prefix: '198.18.141', hosts: ORDER.toSorted(), product: buildPrevious() })
+  cluster = await TestCluster.start({
+    name: 'e2up',
+    prefix: '198.18.141',
+    hosts: ORDER.toSorted(),
+    product: buildPrevious(),
+  })
   m1 = cluster.host('m1')
   git = await GitScene.attach(cluster)
   users = git.users

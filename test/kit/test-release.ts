@@ -33,7 +33,9 @@ export class TestRelease {
     this.folder = folder
     this.current = join(
       folder,
-      this.#run(`${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`),
+      this.#run(
+        `${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`,
+      ),
     )
     this.change(VERSION, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }

@@ -41,6 +41,11 @@ export interface ReleaseInput {
   /** The `ID` of each of an earlier result's `questions` to which the user has said yes. */
   readonly confirmed?: readonly string[]
   /**
+   * Gives every key Compose's meaning without a question. A preview never had another one, and its running services
+   * cannot be compared with the file, because they were rewritten.
+   */
+  readonly isPreview?: boolean
+  /**
    * For a caller that has only the Compose file of a running stack. A secret or config whose file is missing gets no
    * `Data`. Builds, and the paths that the stack has got from its project, are listed for the caller to fill in.
    */
@@ -127,7 +132,7 @@ function createConversion(
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
     mayChange(service, key, change) {
       const ID = `${service}.${key}`
-      if (confirmed.includes(ID)) return true
+      if (input.isPreview === true || confirmed.includes(ID)) return true
       const Text = sentence(
         `services.${ID}`,
         `the running service stays as it is, unless you confirm that it should ${change}`,

@@ -37,7 +37,8 @@ export const routes: Meaning = (service, name, { services, stack }) => {
     isNewTo(running) {
       const routed = withoutPorts(routingOf(running.labels))
       const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))
-      return !isOff && !isFromLabels && !(routed.length > 0 && isSame(routed, withoutPorts(wanted)))
+      const hasThem = routingOf(running.labels).length > 0 && isSame(routed, withoutPorts(wanted))
+      return !isOff && !isFromLabels && !hasThem
     },
   }
 }

@@ -77,8 +77,13 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
 }
 
 /** Nobody reads a warning of a release from git, so a change that needs consent must not just be left out. */
-function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed }: ProjectOrder): ProjectRelease {
-  const release = toRelease(file, { stack, confirmed, running: toRunningStack(specs) })
+function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed, preview }: ProjectOrder): ProjectRelease {
+  const release = toRelease(file, {
+    stack,
+    confirmed,
+    running: toRunningStack(specs),
+    isPreview: preview !== undefined,
+  })
   if (release.questions.length === 0) return release
   const lines = release.questions.map(
     ({ ID, Text }) => `${Text}: essaim stack update --redeploy --confirm ${ID} ${stack}`,
