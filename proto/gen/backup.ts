@@ -12,7 +12,6 @@ import {
   BackupSettings,
   BackupTarget,
   Config,
-  DataOrigin_Migration,
   RestorePoint,
   RestoreTest,
   Secret,
@@ -203,8 +202,8 @@ export interface StartedRestore_RestoredVolume {
   readonly hostname: string;
   /** The release that ran when the data was captured; 0 if it is not known. */
   readonly release: number;
-  /** The jobs that have run on the current data, but not on the restored data. */
-  readonly undoneMigrations: readonly DataOrigin_Migration[];
+  /** Set if the data is older than a migration that the stack's code expects. It names the ways out. */
+  readonly warning: string;
   /** The id of the point, or of the backup's snapshot. */
   readonly sourceId: string;
 }
@@ -265,6 +264,8 @@ export interface RecoveryPlan {
   readonly withoutBackup: readonly string[];
   /** One sentence for each service whose constraints no node meets. */
   readonly unmetConstraints: readonly string[];
+  /** One for each restored volume that is older than a migration that its stack's code expects. */
+  readonly olderSchemas: readonly string[];
 }
 
 export interface RecoveryPlan_RepositoryGroup {
@@ -1472,7 +1473,7 @@ function createBaseStartedRestore_RestoredVolume(): StartedRestore_RestoredVolum
     stack: "",
     hostname: "",
     release: 0,
-    undoneMigrations: [],
+    warning: "",
     sourceId: "",
   };
 }
@@ -1500,8 +1501,8 @@ export const StartedRestore_RestoredVolume = {
     if (message.release !== 0) {
       writer.uint32(56).int64(message.release);
     }
-    for (const v of message.undoneMigrations) {
-      DataOrigin_Migration.encode(v!, writer.uint32(66).fork()).ldelim();
+    if (message.warning !== "") {
+      writer.uint32(66).string(message.warning);
     }
     if (message.sourceId !== "") {
       writer.uint32(74).string(message.sourceId);
@@ -1570,7 +1571,7 @@ export const StartedRestore_RestoredVolume = {
             break;
           }
 
-          message.undoneMigrations.push(DataOrigin_Migration.decode(reader, reader.uint32()));
+          message.warning = reader.string();
           continue;
         case 9:
           if (tag !== 74) {
@@ -1600,7 +1601,7 @@ export const StartedRestore_RestoredVolume = {
     message.stack = object.stack ?? "";
     message.hostname = object.hostname ?? "";
     message.release = object.release ?? 0;
-    message.undoneMigrations = object.undoneMigrations?.map((e) => DataOrigin_Migration.fromPartial(e)) || [];
+    message.warning = object.warning ?? "";
     message.sourceId = object.sourceId ?? "";
     return message;
   },
@@ -2035,7 +2036,7 @@ export const TestedService_VolumesEntry = {
 };
 
 function createBaseRecoveryPlan(): RecoveryPlan {
-  return { groups: [], withoutBackup: [], unmetConstraints: [] };
+  return { groups: [], withoutBackup: [], unmetConstraints: [], olderSchemas: [] };
 }
 
 export const RecoveryPlan = {
@@ -2048,6 +2049,9 @@ export const RecoveryPlan = {
     }
     for (const v of message.unmetConstraints) {
       writer.uint32(26).string(v!);
+    }
+    for (const v of message.olderSchemas) {
+      writer.uint32(562).string(v!);
     }
     return writer;
   },
@@ -2080,6 +2084,13 @@ export const RecoveryPlan = {
 
           message.unmetConstraints.push(reader.string());
           continue;
+        case 70:
+          if (tag !== 562) {
+            break;
+          }
+
+          message.olderSchemas.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2097,6 +2108,7 @@ export const RecoveryPlan = {
     message.groups = object.groups?.map((e) => RecoveryPlan_RepositoryGroup.fromPartial(e)) || [];
     message.withoutBackup = object.withoutBackup?.map((e) => e) || [];
     message.unmetConstraints = object.unmetConstraints?.map((e) => e) || [];
+    message.olderSchemas = object.olderSchemas?.map((e) => e) || [];
     return message;
   },
 };

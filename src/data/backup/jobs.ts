@@ -151,6 +151,8 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
       sizeBytes,
       holeBytes,
       stray: toStray(strays[index]),
+      // This is from before the capture. A migration that has ended since may not be in the backup.
+      origin: part.source?.volume?.origin,
       badLink: badLinks[index] ? toReason(badLinks[index]) : undefined,
       dump: part.source?.dumpCommand !== '',
     }

@@ -66,6 +66,7 @@ export async function* recoverCluster(
       Warning: `volume ${name} has no backup, so its tasks wait; "essaim volume rm --force ${name}" lets them start empty`,
     }
   for (const text of plan.unmetConstraints) yield { Warning: text }
+  for (const text of (await control.getRecoveryPlan({}, signal)).olderSchemas) yield { Warning: text }
   if ((await control.getBackups({}, signal)).automationPaused) yield { Warning: AUTOMATION_PAUSED_TEXT }
 }
 

@@ -1,10 +1,11 @@
 /** Starts restores as operations on volumes, and plans the recovery of a restored cluster. Pure. */
 import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import {
+  NodeRole,
   NodeState,
   type DataOrigin,
-  type RestorePoint,
   type Node,
+  type RestorePoint,
   type Service,
   type Volume,
 } from '../../../proto/gen/objects.ts'
@@ -21,10 +22,11 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from '../volumes/drivers.ts'
+import { describeMissingRuns } from '../volumes/migrations.ts'
 import { GLOBAL_SLOT } from '../volumes/mounts.ts'
 import { groupOf } from '../volumes/moves.ts'
 import { abortOperation, keptSuffix, newVolume, startOperation, type NewOperation } from '../volumes/operations.ts'
-import { listUndoneMigrations } from '../volumes/origin.ts'
+import { meetsPlacement, toCopyOrigin, toRestoredOrigin } from '../volumes/origin.ts'
 import { findDumper, groupVolumes, nameOf, repositoryOf, usersOf } from './coverage.ts'
 import { storedRepository } from './overview.ts'
 import { toCopyLabels } from './owner.ts'
@@ -92,17 +94,24 @@ export function startRestore(
       keptAs: fenced ? '' : name + suffix,
       stack: ownerOf(choice.labels),
       release: origin?.release ?? 0,
-      undoneMigrations: listUndoneMigrations(replaced?.origin, origin),
+      warning: request.asName === '' ? describeOlderSchema(view, choice, nowMs) : '',
     }
   })
   return { operationId, hostname: volumes[0]?.hostname ?? '', volumes }
+}
+
+function describeOlderSchema(view: ReadView, { replaced, original, origin, kind }: Choice, nowMs: number): string {
+  const current = replaced?.origin ?? origin
+  if (current === undefined) return ''
+  const restored = toRestoredOrigin(current, { kind, startedAtMs: nowMs })
+  return describeMissingRuns(view, { ...(replaced ?? original), origin: restored })
 }
 
 function toNewVolume(id: string, choice: PlacedChoice, { asName }: StartRestoreRequest): Volume {
   const { name, labels, original, origin, node } = choice
   // `missing` keeps the node from creating it empty.
   const volume = { ...newVolume({ id, name, labels, driver: original.driver }, node), missing: true }
-  return asName === '' ? { ...volume, claims: original.claims, origin } : volume
+  return asName === '' ? { ...volume, claims: original.claims, origin } : { ...volume, origin: toCopyOrigin(origin) }
 }
 
 function planRestore(view: ReadView, request: StartRestoreRequest, named: Node | undefined): readonly PlacedChoice[] {
@@ -266,7 +275,10 @@ function obstacleOn(view: ReadView, node: Node, choices: readonly Choice[]): str
   return taken && `it would have two volumes named ${taken.name}`
 }
 
-/** Prefers the node that has the volume or the other volumes of its task, then one that meets the constraints. */
+/**
+ * Prefers the node that has the volume or the other volumes of its task, then one that meets the constraints. If none does,
+ * the data waits on a manager, which can read every backup anyway.
+ */
 function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
   const volumes = choices.map(({ original, replaced }) => replaced ?? view.get('volume', original.id) ?? original)
   const users = volumes.flatMap((volume) => usersOf(view, volume))
@@ -280,20 +292,27 @@ function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
       ),
   )
   const owns = (node: Node, some: readonly Volume[]): boolean => some.some(({ nodeId }) => nodeId === node.id)
+  const origins = choices.map(({ replaced, origin }) => replaced?.origin ?? origin)
+  const fits = (node: Node): boolean =>
+    users.length > 0
+      ? users.every(({ service }) => belongsOn(service.spec?.task, node))
+      : origins.every((origin) => meetsPlacement(origin, node))
   const rank = (node: Node): number =>
-    [
-      owns(node, volumes),
-      owns(node, siblings),
-      users.every(({ service }) => belongsOn(service.spec?.task, node)),
-      takesTasks(node),
-    ].reduce((sum, passes) => 2 * sum + Number(passes), 0)
+    [owns(node, volumes), owns(node, siblings), fits(node), takesTasks(node)].reduce(
+      (sum, passes) => 2 * sum + Number(passes),
+      0,
+    )
   const load = (node: Node): number => view.byName('volume', volumeKeys.node(node.id)).length
   const [best] = [...view.list('node')]
     .filter((node) => isReady(node) && obstacleOn(view, node, choices) === undefined)
+    .filter((node) => fits(node) || owns(node, [...volumes, ...siblings]) || node.role === NodeRole.MANAGER)
     .sort((left, right) => rank(right) - rank(left) || load(left) - load(right))
   if (best) return best
   const names = choices.map(({ name }) => name).join(', ')
-  throw failedPrecondition('restore-node', `every ready node has another volume named ${names}; add a node`)
+  throw failedPrecondition(
+    'restore-node',
+    `every ready node has another volume named ${names}, or does not meet its constraints; add a node, or name one with --node`,
+  )
 }
 
 /** Returns what a node needs to run the service's restore command on the dump that it restores into the volume. */
@@ -320,6 +339,7 @@ export function planRecovery(view: ReadView): RecoveryPlan {
       repositories: group.map(({ id }) => repositoryOf(id)),
     })),
     withoutBackup: needed.filter((volume) => !hasBackup(volume)).map(({ name, hostname }) => `${name}@${hostname}`),
+    olderSchemas: [...view.list('volume')].flatMap((volume) => describeMissingRuns(view, volume) || []),
     unmetConstraints: [...view.list('service')]
       .filter(({ spec }) => !ready.some((node) => belongsOn(spec?.task, node)))
       .map(describeConstraints),

@@ -4,6 +4,7 @@ import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
+import { meetsPlacement } from '../volumes/origin.ts'
 import type { CopyNeeds } from './needs.ts'
 
 /** Copies are spread over the values of this label of nodes. */
@@ -108,6 +109,7 @@ export function toGroup(
     suits(nodeId) {
       const node = view.get('node', nodeId)
       if (node === undefined || !hasBtrfs(node) || node.spec?.availability === NodeAvailability.DRAIN) return false
+      if (tasks.length === 0) return volumes.every(({ origin }) => meetsPlacement(origin, node))
       return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
     },
     lacks: (nodeId) =>

@@ -4,7 +4,9 @@ import {
   ReleaseState,
   StepKind,
   StepState,
+  TaskSpec,
   type DataOrigin_Migration as Migration,
+  type Node,
   type Release,
   type Service,
   type Volume,
@@ -12,6 +14,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { servicesUsing } from './mounts.ts'
 
@@ -74,21 +77,32 @@ function listMigrations({ migrations, restoredAtMs }: DataOrigin, releases: read
   return all.filter((run) => run === all.findLast(({ name }) => name === run.name)).slice(-MIGRATIONS_KEPT)
 }
 
-/** Returns the origin of a volume after a restore. A backup of an earlier version does not know its migrations. */
-export function toRestoredOrigin(current: DataOrigin, { kind, startedAtMs }: VolumeOperation): DataOrigin {
-  const ofPoint = kind?.$case === 'point' ? kind.value.volume?.origin : undefined
-  const ofBackup = kind?.$case === 'restore' ? kind.value.backup?.origin : undefined
-  return { ...current, migrations: (ofPoint ?? ofBackup)?.migrations ?? [], restoredAtMs: startedAtMs }
+/** Returns the origin of a volume after a restore. */
+export function toRestoredOrigin(
+  current: DataOrigin,
+  { kind, startedAtMs }: Pick<VolumeOperation, 'kind' | 'startedAtMs'>,
+): DataOrigin {
+  const point = kind?.$case === 'point' ? kind.value : undefined
+  const backup = kind?.$case === 'restore' ? kind.value.backup : undefined
+  const recorded = point?.volume?.origin ?? backup?.origin
+  // A backup of an earlier version of Essaim knows only its time.
+  const earlier = current.migrations.filter((run) => run.startedAtMs < ((point ?? backup)?.timeMs ?? 0))
+  return { ...current, migrations: recorded?.migrations ?? earlier, restoredAtMs: startedAtMs }
 }
 
-/** Returns the jobs that have run on the current data, but not on the restored data. None if either origin is unknown. */
-export function listUndoneMigrations(
-  current: DataOrigin | undefined,
-  restored: DataOrigin | undefined,
-): readonly Migration[] {
-  if (current === undefined || restored === undefined) return []
-  return current.migrations.filter((run) => {
-    const known = restored.migrations.find(({ name }) => name === run.name)
-    return known === undefined || known.startedAtMs < run.startedAtMs || (run.completed && !known.completed)
-  })
+/** Returns the origin of a copy that no service uses. It may be only where the original may be. */
+export function toCopyOrigin(original: DataOrigin | undefined): DataOrigin | undefined {
+  return original?.constraints.length ? DataOrigin.create({ constraints: original.constraints }) : undefined
+}
+
+/** Returns the origin for data that a failover, a restore or an upgrade has kept under this name. */
+export function findKeptOrigin(view: ReadView, name: string, nodeId: string): DataOrigin | undefined {
+  const [, originalName = ''] = /^(.+)\.(?:lost|before)-[^.]+$/.exec(name) ?? []
+  const originals = view.byName('volume', originalName)
+  return toCopyOrigin((originals.find(({ origin }) => origin?.nodeIds.includes(nodeId)) ?? originals[0])?.origin)
+}
+
+/** Returns true if the node meets the constraints that the data's services have left. */
+export function meetsPlacement(origin: DataOrigin | undefined, node: Node): boolean {
+  return belongsOn(TaskSpec.create({ placement: { constraints: origin?.constraints ?? [] } }), node)
 }

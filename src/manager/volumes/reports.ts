@@ -19,6 +19,7 @@ import { traitsOf } from './drivers.ts'
 import { mountsVolume, nameOfNode, withClaim, withOwner } from './mounts.ts'
 import { abortOperation, destinationOf, newVolume } from './operations.ts'
 import { isAlive } from './moves.ts'
+import { findKeptOrigin } from './origin.ts'
 import { tasksUsing } from './standing.ts'
 import { writePointResult } from './points.ts'
 
@@ -146,6 +147,7 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
     sizeBytes,
     hasContainers,
     generation,
+    origin: findKeptOrigin(view, name, node.id),
   }
   view.create('volume', volume)
   claimForEarlierUsers(view, volume)

@@ -25,7 +25,7 @@ export const DATABASES_LEVEL = 7
 /** Needed for `DataOrigin`, `PointOrder` and restores from points. A node keeps points only for volumes with an origin. */
 export const RESTORE_POINTS_LEVEL = 8
 
-/** Needed for `Release.lost_images`, `Backup.bad_link` and `Backup.origin`, which an earlier build drops. */
+/** Needed for `Release.lost_images` and `Backup.bad_link`, which an earlier build drops. */
 export const WHOLE_RESTORES_LEVEL = 8
 
 /**

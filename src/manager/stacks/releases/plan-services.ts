@@ -15,7 +15,7 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { belongsOn } from '../../placement/index.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
-import { listDisplaced, runsDatabase } from '../../volumes/index.ts'
+import { formatRun, listDisplaced, listMissingRuns, listStackVolumes, runsDatabase } from '../../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import {
@@ -337,8 +337,14 @@ function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Out
   const { view, stack } = draft.writer
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
+  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
   const runs = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback) return false
+    const undone = missing.find(({ name }) => name === entry.name)
+    if (undone !== undefined) {
+      draft.warnings.push(`${entry.name} runs, because the restored data is older than ${formatRun(undone)}`)
+      return true
+    }
     if (entry.preStartOf !== '')
       return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
     if (isNewCode || current === undefined || !isAwaited(entry, all)) return true

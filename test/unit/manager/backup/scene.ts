@@ -5,6 +5,7 @@ import {
   Cluster,
   MountType,
   Node,
+  NodeRole,
   NodeState,
   Service,
   Volume,
@@ -34,7 +35,7 @@ export function volume(name: string, users: readonly string[], fields: DeepParti
   return Volume.fromPartial({ id: name, name, nodeId: 'a', hostname: 'a', secretHash: 'x', claims, ...fields })
 }
 
-/** A cluster with the ready nodes `a` and `b`, the node `lost`, and backups enabled. */
+/** A cluster with the manager `a`, the worker `b`, the node `lost`, and backups enabled. */
 export async function scene(services: readonly Service[], volumes: readonly Volume[], settings: object = {}) {
   const clock = new ManualClock()
   await clock.advance(24 * HOUR_MS)
@@ -44,7 +45,16 @@ export async function scene(services: readonly Service[], volumes: readonly Volu
   await store.update((view) => {
     view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: 7 }))
     for (const [id, state] of Object.entries({ a: NodeState.READY, b: NodeState.READY, lost: NodeState.DOWN }))
-      view.create('node', Node.fromPartial({ id, spec: {}, description: { hostname: id }, status: { state } }))
+      view.create(
+        'node',
+        Node.fromPartial({
+          id,
+          role: id === 'a' ? NodeRole.MANAGER : NodeRole.WORKER,
+          spec: {},
+          description: { hostname: id },
+          status: { state },
+        }),
+      )
     for (const each of services) view.create('service', each)
     for (const each of volumes) view.create('volume', each)
   })

@@ -1,0 +1,96 @@
+/** Compares the migrations that a stack's code expects with those that have run on its data. Pure. */
+import { DependencyCondition, ReleaseState, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import type { DataOrigin, DataOrigin_Migration, Release, Volume } from '../../../proto/gen/objects.ts'
+import type { ReleaseDependency, ReleaseService } from '../../../proto/gen/objects.ts'
+import type { ReadView } from '../store/index.ts'
+import { runsDatabase } from './databases.ts'
+import { servicesUsing } from './mounts.ts'
+
+export type MigrationRun = DataOrigin_Migration
+
+/** Returns true for a job that has to complete before a service starts, such as a migration. */
+export function isAwaited(job: ReleaseService, all: readonly ReleaseService[]): boolean {
+  return job.preStartOf !== '' || listWaiting(job, all).length > 0
+}
+
+/** Returns the entries of `depends_on` that wait for the job to complete. */
+export function listWaiting({ name }: ReleaseService, all: readonly ReleaseService[]): readonly ReleaseDependency[] {
+  return all
+    .flatMap(({ dependsOn }) => dependsOn)
+    .filter(({ service, condition }) => service === name && condition === DependencyCondition.COMPLETED)
+}
+
+/** Returns the migrations that the release has started. */
+export function listMigrationRuns(view: ReadView, { id, number, steps }: Release): readonly MigrationRun[] {
+  const services = view.get('releaseContent', id)?.services ?? []
+  return steps
+    .filter(({ kind, startedAtMs }) => kind === StepKind.JOB && startedAtMs > 0)
+    .filter(({ name }) => services.some((job) => job.name === name && isAwaited(job, services)))
+    .map(({ name, state, startedAtMs }) => ({
+      name,
+      release: number,
+      startedAtMs,
+      completed: state === StepState.DONE,
+    }))
+}
+
+/** Newest first. */
+function listCompleteReleases(view: ReadView, stack: string): readonly Release[] {
+  const complete = view.byName('release', stack).filter(({ state }) => state === ReleaseState.COMPLETE)
+  return complete.sort((a, b) => b.number - a.number)
+}
+
+/** Returns the last run of each migration before the code of release `number` was first deployed. */
+export function listExpectedRuns(view: ReadView, stack: string, number = Infinity): readonly MigrationRun[] {
+  const expected = new Map<string, MigrationRun>()
+  let limit = number
+  for (const release of listCompleteReleases(view, stack)) {
+    if (release.number > limit) continue
+    if (release.rollbackTo > 0) limit = release.rollbackTo
+    for (const run of listMigrationRuns(view, release))
+      if (run.completed && !expected.has(run.name)) expected.set(run.name, run)
+  }
+  return [...expected.values()]
+}
+
+/** Returns true if a restore has taken the data back to before the end of this run. A later run makes up for that. */
+export function isUndone({ migrations, restoredAtMs }: DataOrigin, run: MigrationRun): boolean {
+  if (run.startedAtMs > restoredAtMs) return false
+  const last = migrations.find(({ name }) => name === run.name)
+  return last === undefined || last.startedAtMs < run.startedAtMs || (run.completed && !last.completed)
+}
+
+/** Returns true if the migration mounts the volume, or can reach it through a database. */
+export function mayWriteTo(view: ReadView, { name }: MigrationRun, volume: Volume): boolean {
+  if (volume.claims.some(({ serviceName }) => serviceName === name)) return true
+  return servicesUsing(view, volume).some((service) => runsDatabase(view, service))
+}
+
+export const listStackVolumes = (view: ReadView, stack: string): readonly Volume[] =>
+  [...view.list('volume')].filter(({ origin, removing }) => origin?.stack === stack && !removing)
+
+/** Returns the runs that the code of a release expects, and the volume lacks. @param number default: what runs now */
+export function listMissingRuns(view: ReadView, volume: Volume, number = Infinity): readonly MigrationRun[] {
+  const { origin } = volume
+  if (origin === undefined || origin.restoredAtMs === 0) return []
+  return listExpectedRuns(view, origin.stack, number).filter(
+    (run) => isUndone(origin, run) && mayWriteTo(view, run, volume),
+  )
+}
+
+export const formatRun = ({ name, release }: MigrationRun): string => `${name} of release ${release}`
+
+/** Says that a restored volume is older than its code, and names both ways out. Returns '' if it is not. */
+export function describeMissingRuns(view: ReadView, volume: Volume): string {
+  const missing = listMissingRuns(view, volume)
+  if (missing.length === 0) return ''
+  const stack = volume.origin?.stack ?? ''
+  const fitting = listCompleteReleases(view, stack).find(
+    ({ number }) => listMissingRuns(view, volume, number).length === 0,
+  )
+  const deploy = view.get('gitSource', stack)?.url ? 'stack update --redeploy' : 'stack deploy'
+  const problem = `the data of ${volume.name} is older than the migration ${missing.map(formatRun).join(' and ')}, which the code of ${stack} may need`
+  const migrate = `"essaim ${deploy} ${stack}" runs the migration again`
+  if (fitting === undefined) return `${problem}. ${migrate}`
+  return `${problem}. "essaim stack rollback ${stack} ${fitting.number}" returns to the code of that time; ${migrate}`
+}
