@@ -2,9 +2,9 @@
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { confirmed } from '../confirm.ts'
-import { startCopier, type Copier } from './copy.ts'
-import { copyImage, spreadImages } from './images.ts'
-import type { Migration } from './journal.ts'
+import { startCopier, type Copier } from './transfer/copy.ts'
+import { copyImage, spreadImages } from './transfer/images.ts'
+import type { Migration } from './cluster/journal.ts'
 import { targetKey, withContainer, type NewService, type MigrationPlan } from './model.ts'
 import {
   awaitHealth,
@@ -15,14 +15,14 @@ import {
   toClosed,
   withNewIds,
   writeServices,
-} from './new-side.ts'
-import { findRunning, listRestarted, stopOld } from './old-side.ts'
-import type { Destination } from './plan-input.ts'
-import { planMigration } from './plan.ts'
+} from './cluster/objects.ts'
+import { findRunning, listRestarted, stopOld } from './docker/switching.ts'
+import type { Destination } from './plan/input.ts'
+import { planMigration } from './plan/index.ts'
 import { formatPreparation, prepare, type PreparedMigration } from './prepare.ts'
 import type { MigrationSession } from './session.ts'
-import { takeSurvey } from './survey.ts'
-import { importTraefik } from './traefik.ts'
+import { takeSurvey } from './docker/survey.ts'
+import { importTraefik } from './docker/traefik.ts'
 import { goBack, listUnnamed, mayHaveClients, ownOf, undoCommand } from './undo.ts'
 
 /** As for a move between nodes: the copy is repeated until it is this quick. */

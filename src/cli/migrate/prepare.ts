@@ -4,8 +4,8 @@ import { EssaimError, messageOf } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
-import { measure } from './copy.ts'
-import { chooseImage, type ImageChoice } from './images.ts'
+import { measure } from './transfer/copy.ts'
+import { chooseImage, type ImageChoice } from './transfer/images.ts'
 import {
   hasRoutes,
   isTraefik,
@@ -14,12 +14,12 @@ import {
   type MigrationPlan,
   type DockerSurvey,
 } from './model.ts'
-import { findRefusal, readDestination } from './new-side.ts'
-import type { MigrationInput } from './plan-input.ts'
-import { planMigration } from './plan.ts'
+import { findRefusal, readDestination } from './cluster/objects.ts'
+import type { MigrationInput } from './plan/input.ts'
+import { planMigration } from './plan/index.ts'
 import type { MigrationSession } from './session.ts'
-import { takeSurvey } from './survey.ts'
-import { readTraefik, type OldTraefik } from './traefik.ts'
+import { takeSurvey } from './docker/survey.ts'
+import { readTraefik, type OldTraefik } from './docker/traefik.ts'
 
 export interface PreparedMigration {
   readonly input: MigrationInput & { readonly measurements: ReadonlyMap<string, DataMeasurement> }

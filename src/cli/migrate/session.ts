@@ -5,11 +5,11 @@ import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import type { Waiting } from './calls.ts'
-import { Helpers } from './helper-containers.ts'
-import type { ImageAccess } from './images.ts'
-import { Journal } from './journal.ts'
-import type { MigrationInput } from './plan-input.ts'
-import { clusterIdOf, DockerSource } from './source.ts'
+import { Helpers } from './transfer/helpers.ts'
+import type { ImageAccess } from './transfer/images.ts'
+import { Journal } from './cluster/journal.ts'
+import type { MigrationInput } from './plan/input.ts'
+import { clusterIdOf, DockerSource } from './docker/source.ts'
 
 export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesFolders' | 'kept'> {
   readonly from: readonly string[]

@@ -13,9 +13,9 @@ import {
   type DataMeasurement,
   type OldService,
 } from '../../../src/cli/migrate/model.ts'
-import { writesTo } from '../../../src/cli/migrate/plan-data.ts'
-import type { MigrationInput } from '../../../src/cli/migrate/plan-input.ts'
-import { planMigration } from '../../../src/cli/migrate/plan.ts'
+import { writesTo } from '../../../src/cli/migrate/plan/data.ts'
+import type { MigrationInput } from '../../../src/cli/migrate/plan/input.ts'
+import { planMigration } from '../../../src/cli/migrate/plan/index.ts'
 
 const machine = (id: string, more: Partial<NamedMachine> = {}): NamedMachine => ({
   ...{

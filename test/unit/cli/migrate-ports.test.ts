@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { listUnsupported } from '../../../src/cli/migrate/container-spec.ts'
+import { listUnsupported } from '../../../src/cli/migrate/docker/container-spec.ts'
 
 type Container = Parameters<typeof listUnsupported>[0]
 

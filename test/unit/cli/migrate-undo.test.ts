@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Service, ServiceSpec } from '../../../src/shared/api-types/swarm.ts'
-import type { Migration } from '../../../src/cli/migrate/journal.ts'
+import type { Migration } from '../../../src/cli/migrate/cluster/journal.ts'
 import type { DataItem, Original } from '../../../src/cli/migrate/model.ts'
 import { listUnnamed, mayHaveClients } from '../../../src/cli/migrate/undo.ts'
 

@@ -1,9 +1,9 @@
 /** Stops services in Docker so that they stay stopped, and starts them again as they were. Removes nothing. */
-import type { Service, ServiceSpec } from '../../shared/api-types/swarm.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
-import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from './calls.ts'
-import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from './model.ts'
-import { writesTo } from './plan-data.ts'
+import type { Service, ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from '../calls.ts'
+import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from '../model.ts'
+import { writesTo } from '../plan/data.ts'
 import type { DockerSource } from './source.ts'
 import { listRunning, takeSurvey } from './survey.ts'
 

@@ -1,18 +1,18 @@
 /** Reads the new cluster, and creates and removes the objects of a migration there. */
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import type { NetworkResource } from '../../shared/api-types/networks.ts'
-import type { ReleaseFile, ReleaseRequest } from '../../shared/api-types/releases.ts'
-import type { Secret, Service, ServiceSpec, Task } from '../../shared/api-types/swarm.ts'
-import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
-import { EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
-import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import type { EngineClient } from '../client.ts'
-import { demultiplex } from '../streams.ts'
-import type { NodeObject } from '../swarm-types.ts'
-import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from './calls.ts'
-import { run, type Helpers } from './helper-containers.ts'
-import type { ImageAccess } from './images.ts'
+import type { NetworkResource } from '../../../shared/api-types/networks.ts'
+import type { ReleaseFile, ReleaseRequest } from '../../../shared/api-types/releases.ts'
+import type { Secret, Service, ServiceSpec, Task } from '../../../shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../shared/api-types/volumes.ts'
+import { EssaimError, failedPrecondition } from '../../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import type { EngineClient } from '../../client.ts'
+import { demultiplex } from '../../streams.ts'
+import type { NodeObject } from '../../swarm-types.ts'
+import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from '../calls.ts'
+import { run, type Helpers } from '../transfer/helpers.ts'
+import type { ImageAccess } from '../transfer/images.ts'
 import {
   containerOf,
   HELPER_LABEL,
@@ -21,9 +21,9 @@ import {
   type NewService,
   type OldFile,
   type MigrationPlan,
-} from './model.ts'
-import type { Destination } from './plan-input.ts'
-import { toMachine, type DockerSource } from './source.ts'
+} from '../model.ts'
+import type { Destination } from '../plan/input.ts'
+import { toMachine, type DockerSource } from '../docker/source.ts'
 
 export async function listServices(target: EngineClient): Promise<readonly Service[]> {
   return (await target.json<Service[]>('GET', '/services')).filter(

@@ -1,8 +1,8 @@
 /** Gives each of Docker's nodes a node of the new cluster, and rewrites the constraints for it. Pure. */
-import type { ServiceSpec } from '../../shared/api-types/swarm.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { mountsOf, type NamedMachine, type NewService, type MigrationPlan } from './model.ts'
-import type { Planning } from './plan-input.ts'
+import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import { invalidArgument } from '../../../shared/base/errors.ts'
+import { mountsOf, type NamedMachine, type NewService, type MigrationPlan } from '../model.ts'
+import type { Planning } from './input.ts'
 
 type Nodes = MigrationPlan['nodes']
 

@@ -1,12 +1,12 @@
 /** Gives each new service the very image that its old tasks run: from its registry if possible, and else as a copy. */
-import type { ImageInspect } from '../../shared/api-types/images.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
-import { taggedImage } from '../../shared/syntax/image-reference.ts'
-import type { EngineClient } from '../client.ts'
-import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from './calls.ts'
-import { createHelperService } from './helper-containers.ts'
-import { containerOf, type NewService, type OldService } from './model.ts'
-import type { DockerSource } from './source.ts'
+import type { ImageInspect } from '../../../shared/api-types/images.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { taggedImage } from '../../../shared/syntax/image-reference.ts'
+import type { EngineClient } from '../../client.ts'
+import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from '../calls.ts'
+import { createHelperService } from './helpers.ts'
+import { containerOf, type NewService, type OldService } from '../model.ts'
+import type { DockerSource } from '../docker/source.ts'
 
 export interface ImageChoice {
   /** With its digest, if it comes from a registry. */

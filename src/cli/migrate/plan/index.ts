@@ -1,15 +1,15 @@
 /** Decides what moves, where it goes, and what stands in the way. Pure. */
-import type { ServiceSpec } from '../../shared/api-types/swarm.ts'
-import { notFound } from '../../shared/base/errors.ts'
-import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { NODE_NETWORKS } from '../../shared/compose/names.ts'
-import type { Tree } from '../../shared/compose/values.ts'
-import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from './model.ts'
-import type { OldFile, OldService, MigrationPlan } from './model.ts'
-import type { MigrationInput, Planning } from './plan-input.ts'
-import { planData } from './plan-data.ts'
-import { mapNodes, planPlacement } from './plan-nodes.ts'
-import { describeUnreachable } from './source.ts'
+import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import { notFound } from '../../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
+import type { Tree } from '../../../shared/compose/values.ts'
+import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from '../model.ts'
+import type { OldFile, OldService, MigrationPlan } from '../model.ts'
+import type { MigrationInput, Planning } from './input.ts'
+import { planData } from './data.ts'
+import { mapNodes, planPlacement } from './nodes.ts'
+import { describeUnreachable } from '../docker/source.ts'
 
 /** @throws not-found `stack`; invalid-argument `migrate-node` */
 export function planMigration(input: MigrationInput): MigrationPlan {

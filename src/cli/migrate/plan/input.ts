@@ -1,7 +1,7 @@
 /** What a plan is made from. */
-import type { Service } from '../../shared/api-types/swarm.ts'
-import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
-import type { NamedMachine, DataMeasurement, OldService, DockerSurvey } from './model.ts'
+import type { Service } from '../../../shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../shared/api-types/volumes.ts'
+import type { NamedMachine, DataMeasurement, OldService, DockerSurvey } from '../model.ts'
 
 /** What the new cluster has. */
 export interface Destination {

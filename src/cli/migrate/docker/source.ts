@@ -1,13 +1,13 @@
 /** Connects to the engines of Docker's side. Volumes and `exec` are only available on their own node. */
 import { Agent } from 'node:http'
-import type { SystemInfo } from '../../shared/api-types/system.ts'
-import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import { tree } from '../../shared/compose/values.ts'
-import { createEngineClient, type EngineClient } from '../client.ts'
-import { parseHost, type EngineEndpoint } from '../endpoint.ts'
-import type { NodeObject } from '../swarm-types.ts'
-import { dialForReuse } from '../transport.ts'
-import type { NamedMachine } from './model.ts'
+import type { SystemInfo } from '../../../shared/api-types/system.ts'
+import { EssaimError, failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
+import { tree } from '../../../shared/compose/values.ts'
+import { createEngineClient, type EngineClient } from '../../client.ts'
+import { parseHost, type EngineEndpoint } from '../../endpoint.ts'
+import type { NodeObject } from '../../swarm-types.ts'
+import { dialForReuse } from '../../transport.ts'
+import type { NamedMachine } from '../model.ts'
 
 /** Named explicitly: beside Essaim, the default socket would be that of essaimd. */
 const DOCKER_SOCKET = '/var/run/docker.sock'

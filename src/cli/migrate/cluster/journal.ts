@@ -4,11 +4,11 @@
  */
 import { hash } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
-import type { HttpEnableRequest } from '../../shared/api-types/http.ts'
-import type { Config } from '../../shared/api-types/swarm.ts'
-import type { EngineClient } from '../client.ts'
-import { unlessMissing } from './calls.ts'
-import type { DataItem, NewService, Original } from './model.ts'
+import type { HttpEnableRequest } from '../../../shared/api-types/http.ts'
+import type { Config } from '../../../shared/api-types/swarm.ts'
+import type { EngineClient } from '../../client.ts'
+import { unlessMissing } from '../calls.ts'
+import type { DataItem, NewService, Original } from '../model.ts'
 
 /**
  * - `switching`: the old tasks may have stopped. No client can reach the new ones, so going back loses nothing.

@@ -2,12 +2,12 @@
  * Decides which volumes and host folders are copied. Pure. One name can hold other data on each node, so the tasks
  * decide: a task's data is what its own node has. Nothing that the new cluster has is overwritten.
  */
-import type { ContainerSummary, Mount } from '../../shared/api-types/containers.ts'
-import type { SwarmVolume, Volume } from '../../shared/api-types/volumes.ts'
-import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { belongsTo, containerOf, mountsOf, sourceKey, targetKey, withConstraints, withContainer } from './model.ts'
-import type { DataItem, NamedMachine, NewService, OldService, OldTask, MigrationPlan } from './model.ts'
-import type { Planning } from './plan-input.ts'
+import type { ContainerSummary, Mount } from '../../../shared/api-types/containers.ts'
+import type { SwarmVolume, Volume } from '../../../shared/api-types/volumes.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { belongsTo, containerOf, mountsOf, sourceKey, targetKey, withConstraints, withContainer } from '../model.ts'
+import type { DataItem, NamedMachine, NewService, OldService, OldTask, MigrationPlan } from '../model.ts'
+import type { Planning } from './input.ts'
 
 /** What each machine has for itself. Monitoring agents mount it. */
 const SYSTEM_PATH =

@@ -2,20 +2,20 @@
  * Converts a container of a Compose project to the spec of a service. Pure. The container is the source, and not the
  * project's file: that may have changed since, and its variables came from somebody's shell.
  */
-import type { ContainerInspect, Mount, MountPoint } from '../../shared/api-types/containers.ts'
-import type { ImageInspect } from '../../shared/api-types/images.ts'
-import type { PortConfig, ServiceSpec } from '../../shared/api-types/swarm.ts'
-import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { compact } from '../../shared/compose/export-service.ts'
-import { isSame } from '../../shared/compose/meanings.ts'
-import { listed } from '../../shared/compose/merge.ts'
-import { shortTmpfs } from '../../shared/compose/mounts.ts'
-import { NODE_NETWORKS } from '../../shared/compose/names.ts'
-import { findPortLabel, routingOf } from '../../shared/compose/routes.ts'
-import { parseList, tree, type Tree } from '../../shared/compose/values.ts'
-import { capabilities } from '../../shared/syntax/capabilities.ts'
-import { hostEntry } from '../../shared/syntax/entries.ts'
-import { taggedImage } from '../../shared/syntax/image-reference.ts'
+import type { ContainerInspect, Mount, MountPoint } from '../../../shared/api-types/containers.ts'
+import type { ImageInspect } from '../../../shared/api-types/images.ts'
+import type { PortConfig, ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import { IMAGE_LABEL, STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { compact } from '../../../shared/compose/export-service.ts'
+import { isSame } from '../../../shared/compose/meanings.ts'
+import { listed } from '../../../shared/compose/merge.ts'
+import { shortTmpfs } from '../../../shared/compose/mounts.ts'
+import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
+import { findPortLabel, routingOf } from '../../../shared/compose/routes.ts'
+import { parseList, tree, type Tree } from '../../../shared/compose/values.ts'
+import { capabilities } from '../../../shared/syntax/capabilities.ts'
+import { hostEntry } from '../../../shared/syntax/entries.ts'
+import { taggedImage } from '../../../shared/syntax/image-reference.ts'
 
 interface Identity {
   readonly name: string

@@ -1,11 +1,11 @@
 /** Measures and copies volumes and host folders, with rsync in a helper on each side. */
 import { posix } from 'node:path'
-import type { Mount } from '../../shared/api-types/containers.ts'
-import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
-import { formatSize } from '../../shared/base/units.ts'
-import { allEnded, type Waiting } from './calls.ts'
-import { bash, execute, run, type Execution, type Helpers, type Shell } from './helper-containers.ts'
-import { sourceKey, type DataItem, type DataMeasurement } from './model.ts'
+import type { Mount } from '../../../shared/api-types/containers.ts'
+import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
+import { formatSize } from '../../../shared/base/units.ts'
+import { allEnded, type Waiting } from '../calls.ts'
+import { bash, execute, run, type Execution, type Helpers, type Shell } from './helpers.ts'
+import { sourceKey, type DataItem, type DataMeasurement } from '../model.ts'
 
 /** As for a move between nodes (`runtime/volume/rsync.ts`). The labels of SELinux belong to their machine. */
 const RSYNC = `rsync --archive --hard-links --acls --xattrs --sparse --numeric-ids --delete-before --force
