@@ -96,10 +96,10 @@ async function isHere(cli: Cli, { NodeID }: SwarmVolume): Promise<boolean> {
 }
 
 /** This node removes its own volumes itself, unless services need them: it knows best whether a container uses one. */
-async function removalPath(cli: Cli, reference: string): Promise<string> {
+async function removalPath(cli: Cli, reference: string, force: boolean): Promise<string> {
   const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(reference)))
   if (ofSwarm === undefined) return path(reference)
-  const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === ''
+  const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === '' && !(force && ofSwarm.InUse)
   return isPlain && (await isHere(cli, ofSwarm)) ? path(ofSwarm.Name) : swarmVolumePath(ofSwarm.ID)
 }
 
@@ -175,7 +175,8 @@ const rm: CommandSpec = {
   options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      await cli.client().json('DELETE', await removalPath(cli, name), { query: { force: options['force'] === true } })
+      const force = options['force'] === true
+      await cli.client().json('DELETE', await removalPath(cli, name, force), { query: { force } })
       cli.stdout.write(`${name}\n`)
     }),
 }

@@ -114,7 +114,7 @@ export function removeVolume(view: WriteView, volume: Volume, force: boolean): v
     forgetVolume(view, volume)
     return
   }
-  const user = formatUser(view, volume)
+  const user = formatUser(view, volume, force)
   if (user !== undefined) throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
   if (!isReachable)
     throw failedPrecondition(
@@ -135,10 +135,14 @@ function forgetVolume(view: WriteView, { id, name, nodeId }: Volume): void {
   view.update('node', { ...node, description: { ...node.description, volumes } })
 }
 
-function formatUser(view: ReadView, volume: Volume): string | undefined {
+/** With `force`, the user gives up the data of a service that has no task on it. */
+function formatUser(view: ReadView, volume: Volume, force: boolean): string | undefined {
   const service = findNeedingService(view, volume)
-  if (service) return `service ${service.spec?.annotations?.name ?? ''}`
   const task = tasksUsing(view, volume).find(({ status }) => (status?.state ?? 0) <= TaskState.RUNNING)
+  if (service && (task || !force)) {
+    const command = `essaim volume rm --force ${volume.name}@${volume.hostname}`
+    return `service ${service.spec?.annotations?.name ?? ''}; to give its data up, ${task ? 'scale it to 0 and ' : ''}run "${command}"`
+  }
   if (task) return `task ${task.annotations?.name ?? task.id}`
   return volume.hasContainers ? 'a container' : undefined
 }

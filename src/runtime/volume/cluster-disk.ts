@@ -92,6 +92,7 @@ class FolderDisk implements ClusterDisk {
 
   async remove(name: string): Promise<void> {
     this.#unmounted(name).referrers.clear()
+    this.protect(this.#table.needed.filter((volume) => volume.name !== name))
     await this.#service.remove(name, { force: false })
   }
 
@@ -115,8 +116,8 @@ class FolderDisk implements ClusterDisk {
     this.#shelf('@removed').delete(dataId)
   }
 
-  protect(names: readonly string[]): void {
-    this.#table.needed = new Set(names)
+  protect(volumes: readonly Pick<DiskVolume, 'name' | 'dataId'>[]): void {
+    this.#table.needed = volumes
   }
 
   lock(name: string, lock: VolumeLock | undefined): Promise<void> {

@@ -94,7 +94,7 @@ export interface VolumeService {
   /**
    * Removes a volume.
    *
-   * @throws conflict `volume-in-use`; not-found `no-such-volume` unless `force`
+   * @throws conflict `volume-in-use`, also if only a service needs it; not-found `no-such-volume` unless `force`
    */
   remove(name: string, options: { readonly force: boolean }): Promise<void>
   /**
@@ -194,8 +194,8 @@ export interface ClusterDisk {
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */
   removed(): readonly string[]
   forgetRemoved(dataId: string): Promise<void>
-  /** Sets the names of the volumes that `prune` leaves alone. This is not stored. */
-  protect(names: readonly string[]): void
+  /** Sets the volumes that services need. `prune` leaves their names alone, and `remove` their data. This is not stored. */
+  protect(volumes: readonly Pick<DiskVolume, 'name' | 'dataId'>[]): void
 
   /**
    * Locks a volume, or releases it.

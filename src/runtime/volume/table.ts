@@ -31,8 +31,8 @@ export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wa
 export class VolumeTable extends Map<string, VolumeState> {
   /** Runs the changes of each name one after another. */
   readonly changes = new KeyedQueue()
-  /** Names of the volumes that are not pruned. */
-  needed: ReadonlySet<string> = new Set()
+  /** See `ClusterDisk.protect`. */
+  needed: readonly { readonly name: string; readonly dataId: string }[] = []
   readonly listeners = new Set<(name: string) => void>()
   readonly driver: (name: string) => VolumeDriver
   /** Removed volumes that the cluster may still know, by data id. Undefined until a cluster has looked at the disk. */

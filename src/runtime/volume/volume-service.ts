@@ -1,6 +1,6 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
-import type { Clock } from '../../shared/base/clock.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
 import {
   conflict,
   failedPrecondition,
@@ -26,7 +26,7 @@ import type {
   VolumeService,
 } from './contract.ts'
 import { createLocalDriver, createPluginDriver, mountPointOf, type VolumeDriver } from './driver.ts'
-import { VolumeFolders, type VolumeRecord } from './folders.ts'
+import { dataIdOf, VolumeFolders, type VolumeRecord } from './folders.ts'
 import { isHeld } from './plugin-mounts.ts'
 import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, type VolumeState } from './table.ts'
 
@@ -34,6 +34,8 @@ import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, ty
 const UNKNOWN_TIME = '0001-01-01T00:00:00Z'
 const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 const PRUNE_FILTERS = ['label', 'label!', 'all']
+/** A script removes a volume right after its service. The node may hear of that a moment later. */
+const RELEASE_WAIT = { tries: 20, pauseMs: 100 }
 
 export interface VolumeOptions {
   readonly dataRoot: string
@@ -199,6 +201,8 @@ export class Volumes implements VolumeService {
   }
 
   async remove(name: string, options: { readonly force: boolean }): Promise<void> {
+    for (let tries = 0; tries < RELEASE_WAIT.tries && this.#isOnlyNeeded(name); tries += 1)
+      await sleep(this.#clock, RELEASE_WAIT.pauseMs)
     await this.#volumes.changes.run(name, async () => {
       if (!this.exists(name) && options.force) return
       const volume = this.#need(name)
@@ -206,9 +210,17 @@ export class Volumes implements VolumeService {
       if (referrers.size > 0)
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
       refuseLocked(volume)
+      if (this.#isOnlyNeeded(name)) throw neededByService(name)
       await this.#volumes.erase(volume, options)
       this.#emit('destroy', name, { driver: driverOf(volume) })
     })
+  }
+
+  /** Returns true if a service needs the volume's data, although no container refers to it. */
+  #isOnlyNeeded(name: string): boolean {
+    const volume = this.#volumes.get(name)
+    if (volume?.secret === undefined || volume.referrers.size > 0) return false
+    return this.#volumes.needed.some((needed) => needed.name === name && needed.dataId === dataIdOf(volume))
   }
 
   async prune(filters: VolumeFilters, options: { readonly anonymousOnly: boolean }): Promise<VolumesPruneReport> {
@@ -220,7 +232,7 @@ export class Volumes implements VolumeService {
     for (const volume of [...this.#volumes.values()]) {
       // Other nodes may use the volume of a plugin.
       if (volume.external || volume.referrers.size > 0 || !labelsMatch(filters, volume.labels)) continue
-      if (this.#volumes.needed.has(volume.name)) continue
+      if (this.#volumes.needed.some(({ name }) => name === volume.name)) continue
       if (!all && !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)) continue
       const size = await this.#size(volume)
       try {
@@ -350,6 +362,11 @@ export class Volumes implements VolumeService {
     if (volume === undefined) throw notFound('no-such-volume', `get ${name}: no such volume`)
     return volume
   }
+}
+
+function neededByService(name: string): Error {
+  const cure = `remove the service first, or give its data up with "essaim volume rm --force ${name}" on a manager`
+  return conflict('volume-in-use', `remove ${name}: volume is in use by a service; ${cure}`)
 }
 
 function refuseLocked({ name, lock }: VolumeRecord): void {

@@ -166,7 +166,8 @@ export class NodeVolumes implements VolumeAccess {
     const errors: unknown[] = []
     const attempt = (work: Promise<void>): Promise<unknown> => work.catch((error: unknown) => errors.push(error))
     const assigned = [...this.#components.assigned().volumes.values()]
-    disk.protect(assigned.filter(({ needed, operation }) => needed || operation !== undefined).map(({ name }) => name))
+    const inUse = assigned.filter(({ needed, operation }) => needed || operation !== undefined)
+    disk.protect(inUse.map(({ name, secretHash }) => ({ name, dataId: secretHash })))
     await attempt(disk.identify())
     const tried = new Set<string>()
     for (let view = this.#view(); view !== undefined; view = this.#view()) {
