@@ -27,6 +27,7 @@ import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
 import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
+import { createRestorePoints } from './wiring/restore-points.ts'
 
 /** What the parts of a single machine need from later parts. */
 interface LaterParts {
@@ -148,6 +149,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     snapshot: (names) => replicator.snapshot(names),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
+  const restorePoints = createRestorePoints(basics, parts)
   const releaseImages = createReleaseImagesPart(basics, parts)
   const status: NodePart = createStatusPart(basics, {
     ...parts,
@@ -165,6 +167,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     createHistoryPart(basics, { ...parts, historyStore }),
     logs,
     backups,
+    restorePoints,
     releaseImages,
     cluster.createNodeRoutes(basics, parts),
     replicationFeature(replicator, parts.standby),

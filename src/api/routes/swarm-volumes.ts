@@ -52,7 +52,10 @@ export function swarmVolumesAsLocal(deps: SwarmVolumeRouteDeps): readonly ApiRou
     ctx.json(200, { Volumes: volumes.map(toLocal), Warnings: null })
   }
   const removeLocal = async (ctx: RouteContext): Promise<void> => {
-    await remove(deps, { reference: referenceOf(ctx), force: ctx.query.flag('force') }, ctx.signal)
+    const reference = referenceOf(ctx)
+    // Compose always sends `force`, which must not give up the data of a service.
+    const force = ctx.query.flag('force') && !(await deps.control.getVolume({ reference }, ctx.signal)).inUse
+    await remove(deps, { reference, force }, ctx.signal)
     ctx.empty(204)
   }
   const inspect = async (ctx: RouteContext): Promise<void> =>

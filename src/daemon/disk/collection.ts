@@ -35,11 +35,17 @@ export class DiskCollection {
   readonly #atPercent: number
   #timer: Timer | undefined
   #busy = false
+  #lastResort: (() => Promise<boolean>) | undefined
 
   /** @param atPercent disk use at which removal starts; 0: never */
   constructor(parts: DiskCollectionParts, atPercent: number) {
     this.#parts = parts
     this.#atPercent = atPercent
+  }
+
+  /** Sets what `withRoom` frees when no container and no image is left. It returns false if it has nothing either. */
+  setLastResort(free: () => Promise<boolean>): void {
+    this.#lastResort = free
   }
 
   start(): void {
@@ -83,7 +89,8 @@ export class DiskCollection {
       } catch (error) {
         if (!hasCode(error, 'no-space') || this.#atPercent === 0) throw error
         const percent = await this.#parts.usage()
-        if ((await this.#collect(percent - MARGIN_PERCENT, MIN_AGE_WHEN_URGENT_MS)) === 0) throw error
+        const removed = await this.#collect(percent - MARGIN_PERCENT, MIN_AGE_WHEN_URGENT_MS)
+        if (removed === 0 && (await this.#lastResort?.()) !== true) throw error
       }
     }
   }

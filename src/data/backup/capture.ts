@@ -90,24 +90,45 @@ export async function copyVolumes(
   folders: Capture['folders'],
   options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
 ): Promise<void> {
-  const { clock, disk } = components
-  const volumes = wanted.map((volume) => requireVolume(disk, volume))
-  const marks = new Map<string, PassMark>()
-  const pass = async (live: boolean, signal: AbortSignal): Promise<void> => {
-    for (const { name, path } of volumes)
-      marks.set(name, await copyFolder(path, folders.get(name) ?? '', { live, signal, clock, since: marks.get(name) }))
-  }
+  const copies = wanted.map((volume) => ({
+    source: requireVolume(components.disk, volume).path,
+    target: folders.get(volume.name) ?? '',
+  }))
+  await copyAhead(components.clock, copies, options.signal)
+  await whileUnchanged(components, wanted, options, (signal) =>
+    copyOnce(components.clock, copies, { live: false, signal }),
+  )
+}
+
+/** A copy that takes several passes. */
+export interface FolderCopy {
+  readonly source: string
+  readonly target: string
+  /** The start of the last pass that has succeeded. */
+  since?: PassMark
+}
+
+/** Copies while containers write, until few changes are left for the last pass. */
+export async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
   for (let count = 0, tookMs = Infinity; count < LIVE_PASSES && tookMs > SHORT_PASS_MS; count += 1) {
     const startMs = clock.monotonicMs()
-    await pass(true, options.signal)
+    await copyOnce(clock, copies, { live: true, signal })
     tookMs = clock.monotonicMs() - startMs
   }
-  await whileUnchanged(components, wanted, options, (limited) => pass(false, limited))
+}
+
+export async function copyOnce(
+  clock: Clock,
+  copies: readonly FolderCopy[],
+  options: { readonly live: boolean; readonly signal: AbortSignal },
+): Promise<void> {
+  for (const copy of copies)
+    copy.since = await copyFolder(copy.source, copy.target, { ...options, clock, since: copy.since })
 }
 
 /** Runs `work` while no container can write to the volumes. Fails if one could. */
-async function whileUnchanged(
-  { clock, disk, engine, volumes }: CaptureComponents,
+export async function whileUnchanged(
+  { clock, disk, engine, volumes }: Omit<CaptureComponents, 'workspace'>,
   wanted: readonly WantedVolume[],
   { maxPauseMs, signal }: { readonly maxPauseMs: number; readonly signal: AbortSignal },
   work: (signal: AbortSignal) => Promise<void>,
@@ -118,7 +139,7 @@ async function whileUnchanged(
   const unsubscribe = volumes.onEvent(({ action, id, attributes }) => {
     const isNew = action === 'mount' && !containers.includes(attributes['container'] ?? '')
     if (isNew && wanted.some(({ name }) => name === id))
-      failure.abort(conflict('volume-changed', `a new container began to use volume ${id} during the backup`))
+      failure.abort(conflict('volume-changed', `a new container began to use volume ${id} while it was copied`))
   })
   let working: Promise<void> | undefined
   try {

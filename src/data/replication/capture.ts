@@ -27,7 +27,15 @@ export async function takeTogether(
     // A freeze may end before its snapshots. The caller could not delete them yet, and would freeze the containers again.
     await taking?.catch(() => undefined)
   }
-  // Checked afterwards, because one could appear between an earlier check and the snapshot.
+  refuseNested(volumes)
+}
+
+/**
+ * Call this after the snapshots, because a subvolume could appear between an earlier check and them.
+ *
+ * @throws failed-precondition `nested-subvolume`
+ */
+export function refuseNested(volumes: readonly Pick<LiveVolume, 'name' | 'path'>[]): void {
   const nesting = volumes.find(({ path }) => hasNestedSubvolume(path))
   if (nesting !== undefined)
     throw failedPrecondition(

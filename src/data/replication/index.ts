@@ -14,3 +14,4 @@
 export type { ContainerExposure } from './contract.ts'
 export { REPLICATED } from '../../shared/replication/index.ts'
 export { LAST_CHANGES_LIMIT_MS, Replicator } from './replicator.ts'
+export type { PointSnapshots } from './point-snapshots.ts'

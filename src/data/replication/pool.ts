@@ -1,7 +1,7 @@
 /**
  * The btrfs file system in which a node keeps its replicated volumes and its copies.
  *
- *     <pool>/data/<data id>               a volume that containers write
+ *     <pool>/data/<data id>               a volume that containers write, or a restore point
  *     <pool>/snapshots/<volume id>/<name>  see snapshot-store.ts
  *     <pool>/complete/<volume id>/<name>
  *     <pool>/readers/<random>             a snapshot that a backup reads
@@ -136,6 +136,20 @@ export class Pool {
   async sync(): Promise<void> {
     await this.open()
     if ((await libc.syncfs(this.#fd ?? -1)) !== 0) throw dataLoss('pool-failed', `cannot write to ${this.#root}`)
+  }
+
+  /** Resolves when the space of deleted subvolumes is free. btrfs frees it in the background. */
+  async settle(): Promise<void> {
+    await runDiskTool('btrfs', 'filesystem', 'sync', this.#root)
+    await runDiskTool('btrfs', 'subvolume', 'sync', this.#root)
+    await this.sync()
+  }
+
+  /** The used part of the pool's file, which never shrinks; 0 if the pool has no such file. */
+  get imageUsedBytes(): number {
+    if (!this.isOpen || this.#image === undefined || !existsSync(this.#image)) return 0
+    const { totalBytes, freeBytes } = measure(this.#root)
+    return totalBytes - freeBytes
   }
 
   get isTight(): boolean {

@@ -11,6 +11,7 @@ import { takeTogether } from './capture.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { createDriver } from './driver.ts'
 import { Operators } from './operators.ts'
+import { PointSnapshots } from './point-snapshots.ts'
 import { Pool, type PoolOptions } from './pool.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import { ReplicationSession } from './session.ts'
@@ -24,6 +25,7 @@ export const LAST_CHANGES_LIMIT_MS = 60_000
 export class Replicator {
   readonly driver: VolumeDriver
   readonly extension: VolumeExtension
+  readonly points: PointSnapshots
   readonly #components: ReplicationComponents
   readonly #stateFile: string
   readonly #pool: Pool
@@ -37,6 +39,7 @@ export class Replicator {
     const pool = new Pool(options)
     this.#pool = pool
     this.#snapshots = new SnapshotStore(pool)
+    this.points = new PointSnapshots(pool)
     this.driver = createDriver({ pool, clock: components.clock, isInCluster: () => this.#session !== undefined })
     const operators = new Operators(components, pool, this.#snapshots, () => this.#need())
     this.extension = { operator: (volume) => operators.find(volume) }

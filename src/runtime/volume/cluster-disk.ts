@@ -14,7 +14,7 @@ import type {
   VolumeService,
 } from './contract.ts'
 import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
-import { driverOf, formatCreationTime, toState, type VolumeState, type VolumeTable } from './table.ts'
+import { driverOf, formatCreationTime, isRecoverable, toState, type VolumeState, type VolumeTable } from './table.ts'
 
 interface DiskComponents {
   readonly service: Pick<VolumeService, 'create' | 'remove'>
@@ -37,8 +37,6 @@ class FolderDisk implements ClusterDisk {
   readonly #folders: VolumeFolders
   readonly #clock: Clock
   readonly #emit: DiskComponents['emit']
-  /** Each is read at its first use, so a node outside a cluster reads none. */
-  readonly #shelves = new Map<Shelf, Map<string, PlacedRecord>>()
 
   constructor({ service, table, folders, clock, emit }: DiskComponents) {
     this.#service = service
@@ -46,13 +44,6 @@ class FolderDisk implements ClusterDisk {
     this.#folders = folders
     this.#clock = clock
     this.#emit = emit
-  }
-
-  #shelf(shelf: Shelf): Map<string, PlacedRecord> {
-    const records =
-      this.#shelves.get(shelf) ?? new Map(this.#folders.loadShelf(shelf).map((record) => [dataIdOf(record), record]))
-    this.#shelves.set(shelf, records)
-    return records
   }
 
   async identify(): Promise<void> {
@@ -108,12 +99,12 @@ class FolderDisk implements ClusterDisk {
   }
 
   removed(): readonly string[] {
-    return [...this.#shelf('@removed').keys()]
+    return [...this.#folders.shelf('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
   }
 
   async forgetRemoved(dataId: string): Promise<void> {
-    await this.#folders.delete(this.#shelved('@removed', dataId).folder)
-    this.#shelf('@removed').delete(dataId)
+    if (isRecoverable(this.#shelved('@removed', dataId))) this.#table.forgotten.add(dataId)
+    else await this.#delete('@removed', dataId)
   }
 
   protect(volumes: readonly Pick<DiskVolume, 'name' | 'dataId'>[]): void {
@@ -138,7 +129,7 @@ class FolderDisk implements ClusterDisk {
   }
 
   async #hide(record: PlacedRecord): Promise<void> {
-    const shelf = this.#shelf('@retired')
+    const shelf = this.#folders.shelf('@retired')
     const folder = this.#folders.folderOn('@retired', record)
     await this.#folders.move(record, folder)
     shelf.set(dataIdOf(record), { ...record, folder })
@@ -149,7 +140,7 @@ class FolderDisk implements ClusterDisk {
     const name = this.#table.has(wanted) ? `${wanted}-${dataIdOf(volume).slice(0, 8)}` : wanted
     checkName(name)
     await this.#table.changes.run(name, async () => {
-      const announced = await this.#table.update(volume, { renamedTo: name })
+      const announced = await this.#table.update(volume, { renamedTo: name, retiredAtMs: this.#clock.wallMs() })
       const folder = this.#folders.folderOf({ ...volume, name })
       await this.#folders.move(announced, folder)
       this.#table.delete(volume.name)
@@ -160,12 +151,12 @@ class FolderDisk implements ClusterDisk {
   }
 
   async purge(beforeMs: number): Promise<void> {
-    for (const [dataId, { retiredAtMs = 0 }] of this.#shelf('@retired'))
+    for (const [dataId, { retiredAtMs = 0 }] of this.#folders.shelf('@retired'))
       if (retiredAtMs < beforeMs) await this.#delete('@retired', dataId)
   }
 
   staged(): readonly StagedVolume[] {
-    return [...this.#shelf('@staged').values()].map((record) => this.#toStaged(record))
+    return [...this.#folders.shelf('@staged').values()].map((record) => this.#toStaged(record))
   }
 
   #toStaged(record: PlacedRecord): StagedVolume {
@@ -174,7 +165,7 @@ class FolderDisk implements ClusterDisk {
 
   async stage({ name, driver, labels }: NewVolume, operationId: string): Promise<StagedVolume> {
     this.#requireInstallable(name)
-    const shelf = this.#shelf('@staged')
+    const shelf = this.#folders.shelf('@staged')
     const record = await this.#table.driver(driver.name).create({
       name,
       labels,
@@ -198,7 +189,7 @@ class FolderDisk implements ClusterDisk {
     this.#requireInstallable(record.name)
     const sealed = { ...record, staged: { operationId, sealed: true } }
     await this.#folders.write(sealed)
-    this.#shelf('@staged').set(dataId, sealed)
+    this.#folders.shelf('@staged').set(dataId, sealed)
   }
 
   /** The cluster replaces only volumes that it knows. After its commit, it is too late to say so. */
@@ -215,7 +206,7 @@ class FolderDisk implements ClusterDisk {
       const folder = this.#folders.folderOf(record)
       await this.#folders.setAside(folder)
       await this.#folders.move(record, folder)
-      this.#shelf('@staged').delete(dataId)
+      this.#folders.shelf('@staged').delete(dataId)
       this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))
       this.#emit('create', name, { driver: driverOf(record) })
     })
@@ -230,27 +221,27 @@ class FolderDisk implements ClusterDisk {
     const retired = { ...record, retiredAtMs: this.#clock.wallMs() }
     await this.#folders.write(retired)
     await this.#hide(retired)
-    this.#shelf('@staged').delete(dataId)
+    this.#folders.shelf('@staged').delete(dataId)
   }
 
   async #delete(shelf: Shelf, dataId: string): Promise<void> {
     const record = this.#shelved(shelf, dataId)
     await this.#table.changes.run(dataId, async () => {
-      if (!this.#shelf(shelf).has(dataId)) return
+      if (!this.#folders.shelf(shelf).has(dataId)) return
       await this.#table.driver(driverOf(record)).remove(record, { force: false })
       await this.#folders.delete(record.folder)
-      this.#shelf(shelf).delete(dataId)
+      this.#folders.shelf(shelf).delete(dataId)
     })
   }
 
   onChange(listener: (name: string) => void): () => void {
-    this.#table.removed = this.#shelf('@removed')
+    this.#table.removed = this.#folders.shelf('@removed')
     this.#table.listeners.add(listener)
     return () => this.#table.listeners.delete(listener)
   }
 
   #shelved(shelf: Shelf, dataId: string): PlacedRecord {
-    const record = this.#shelf(shelf).get(dataId)
+    const record = this.#folders.shelf(shelf).get(dataId)
     if (record === undefined) throw notFound('no-such-volume', `no volume in ${shelf} has the data id ${dataId}`)
     return record
   }

@@ -227,4 +227,20 @@ export interface ClusterDisk {
   onChange(listener: (name: string) => void): () => void
 }
 
+/** What the cluster knows about a volume, as JSON. The node stores it with the data, and reads only the name. */
+export interface VolumeDescription {
+  readonly name: string
+}
+
+export interface PointFacts {
+  readonly id: string
+  readonly timeMs: number
+  /** -1 if it is not known. */
+  readonly sizeBytes: number
+  /** The number of the release that has ordered it. Absent for a periodic point. */
+  readonly beforeRelease?: number
+  /** Only for a periodic point. The volume has another mark after each change. */
+  readonly changeMark?: string
+}
+
 export type FindSource = (source: string) => Promise<BindSource>

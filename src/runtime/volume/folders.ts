@@ -5,7 +5,9 @@
  *     <data-root>/volumes/<name>/volume.json  written last and synced; a folder without it is not a volume
  *     <data-root>/volumes/@staged/<data id>   a volume that an operation of the cluster is filling
  *     <data-root>/volumes/@retired/<data id>  the old copy of a volume that has moved away
- *     <data-root>/volumes/@removed/<data id>  the record of a removed volume, until the cluster knows of the removal
+ *     <data-root>/volumes/@removed/<data id>  a removed volume: its record until the cluster knows of the removal, and its
+ *                                             data while it can be recovered
+ *     <data-root>/volumes/@points/<data id>   a restore point
  */
 import { hash } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync, readdirSync, realpathSync } from 'node:fs'
@@ -19,7 +21,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { mountPointsBelow } from '../layers/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
-import type { ExternalVolume, VolumeLock } from './contract.ts'
+import type { ExternalVolume, PointFacts, VolumeDescription, VolumeLock } from './contract.ts'
 
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
 /** Maximum length of a volume name, which is also a folder name. */
@@ -46,8 +48,14 @@ export interface VolumeRecord {
   readonly staged?: { readonly operationId: string; readonly sealed: boolean } | undefined
   /** The name that the volume is about to get. It counts once the folder has that name. */
   readonly renamedTo?: string | undefined
-  /** Only for a retired volume. */
+  /** When the volume was retired, replaced or removed. */
   readonly retiredAtMs?: number
+  /** Set for a restore point, and once a service has used the volume. Its data then outlasts a removal. */
+  readonly description?: VolumeDescription
+  /** Only for a restore point that is complete and on the disk. */
+  readonly point?: PointFacts
+  /** Only for a removed volume: the id of the staged data that takes over its files. */
+  readonly revivedAs?: string
 }
 
 /** A record with the folder in which it is now. */
@@ -56,7 +64,7 @@ export interface PlacedRecord extends VolumeRecord {
 }
 
 /** The folders for volumes that containers cannot use. */
-export type Shelf = '@staged' | '@retired' | '@removed'
+export type Shelf = '@staged' | '@retired' | '@removed' | '@points'
 
 /** Returns the id of a volume's data, which the cluster stores as `Volume.secret_hash`; '' without a secret. */
 export const dataIdOf = ({ secret }: VolumeRecord): string => (secret === undefined ? '' : hash('sha256', secret))
@@ -65,6 +73,8 @@ export class VolumeFolders {
   readonly #root: string
   readonly #clock: Clock
   readonly #logger: Logger
+  /** Each is read at its first use. */
+  readonly #shelves = new Map<Shelf, Map<string, PlacedRecord>>()
   readonly #background = new Set<Promise<void>>()
 
   constructor({
@@ -95,7 +105,8 @@ export class VolumeFolders {
     }
   }
 
-  async stop(): Promise<void> {
+  /** Resolves when the space of all deleted folders is free. */
+  async settle(): Promise<void> {
     await Promise.all(this.#background)
   }
 
@@ -103,8 +114,16 @@ export class VolumeFolders {
     return join(this.#root, external ? `_${hash('sha256', name)}` : name)
   }
 
-  /** Returns the volumes on a shelf, and deletes what a crash during `make` has left. */
-  *loadShelf(shelf: Shelf): Generator<PlacedRecord> {
+  /** Returns the records on a shelf by their data ids. Whoever changes the shelf updates this map. */
+  shelf(shelf: Shelf): Map<string, PlacedRecord> {
+    const records =
+      this.#shelves.get(shelf) ?? new Map(this.#loadShelf(shelf).map((record) => [dataIdOf(record), record]))
+    this.#shelves.set(shelf, records)
+    return records
+  }
+
+  /** Also deletes what a crash during `make` has left. */
+  *#loadShelf(shelf: Shelf): Generator<PlacedRecord> {
     const root = join(this.#root, shelf)
     for (const name of existsSync(root) ? readdirSync(root) : []) {
       const folder = join(root, name)

@@ -3,6 +3,7 @@
  * Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are kept.
  */
 import { once } from 'node:events'
+import { readdir, statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
@@ -16,6 +17,10 @@ const OPTIONS = [
   // Compares times with their nanoseconds.
   '--modify-window=-1',
 ]
+/** Prints a line for each difference, and changes nothing. */
+const COMPARING_OPTIONS = ['--dry-run', '--itemize-changes', '--recursive', '--links', '-D', '--checksum', '--delete']
+/** The magic numbers of btrfs and XFS. */
+const REFLINK_FILE_SYSTEMS = [0x9123_683e, 0x5846_5342]
 /** For both ends of a connection. */
 const CONNECTION_OPTIONS = [
   // In seconds without any data. A busy rsync sends signs of life.
@@ -62,6 +67,7 @@ export async function copyFolder(
 ): Promise<PassMark> {
   const mark = await markPass(source, options.clock)
   await markOutdated(target, changedFiles(source, options.since, options.clock))
+  if (options.since === undefined) await maybeShareBlocks(source, target, options)
   const rsync = runConfined({
     command: ['rsync', ...OPTIONS, '/source/', '/volume/'],
     mounts: [
@@ -75,6 +81,41 @@ export async function copyFolder(
   rsync.stdout.resume()
   await rsync.ended
   return mark
+}
+
+/** Fills an empty folder with reflinks, which take no space. rsync cannot make them, and corrects what this leaves out. */
+async function maybeShareBlocks(source: string, target: string, options: PassOptions): Promise<void> {
+  const [from, to] = await Promise.all([statfs(source), statfs(target)])
+  if (from.type !== to.type || !REFLINK_FILE_SYSTEMS.includes(to.type) || (await readdir(target)).length > 0) return
+  const copy = runConfined({
+    command: ['cp', '--archive', '--reflink=auto', '--no-target-directory', '/source', '/volume'],
+    mounts: [
+      { source, target: '/source' },
+      { source: target, target: '/volume', writable: true },
+    ],
+    capabilities: withPrivilege(WRITE_FILES, options),
+    tolerated: [1],
+    signal: options.signal,
+  })
+  copy.stdout.resume()
+  await copy.ended
+}
+
+/** Compares the names, types and contents in two folders. Times, owners and modes do not count. This reads all files. */
+export async function hasSameFiles(left: string, right: string, signal: AbortSignal): Promise<boolean> {
+  const rsync = runConfined({
+    command: ['rsync', ...COMPARING_OPTIONS, '/left/', '/right/'],
+    mounts: [
+      { source: left, target: '/left' },
+      { source: right, target: '/right' },
+    ],
+    capabilities: READ_FILES,
+    signal,
+  })
+  let isSame = true
+  for await (const _differences of rsync.stdout) isSame = false
+  await rsync.ended
+  return isSame
 }
 
 /** Makes `folder` equal to the folder that `sendFolder` offers at the other end. Destroys the connection at the end. */

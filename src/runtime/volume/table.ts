@@ -1,6 +1,7 @@
 /** The volumes of this node in memory, by name. The volume service and the cluster's view of the disk share it. */
 import { existsSync } from 'node:fs'
 import type { Clock } from '../../shared/base/clock.ts'
+import { ignoreErrno } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { mountPointOf, type VolumeDriver } from './driver.ts'
 import { dataIdOf, type PlacedRecord, type VolumeFolders, type VolumeRecord } from './folders.ts'
@@ -28,6 +29,10 @@ export const driverOf = ({ external, driver }: VolumeRecord): string => external
 /** Returns the time in Docker's format for volumes, without fractions of a second. */
 export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wallMs()).toISOString().slice(0, 19)}Z`
 
+/** Returns true if a removed volume still has its data. Every driver's volume has this folder, so it serves as the mark. */
+export const isRecoverable = (record: PlacedRecord): boolean =>
+  record.description !== undefined && existsSync(mountPointOf(record))
+
 export class VolumeTable extends Map<string, VolumeState> {
   /** Runs the changes of each name one after another. */
   readonly changes = new KeyedQueue()
@@ -37,6 +42,8 @@ export class VolumeTable extends Map<string, VolumeState> {
   readonly driver: (name: string) => VolumeDriver
   /** Removed volumes that the cluster may still know, by data id. Undefined until a cluster has looked at the disk. */
   removed: Map<string, PlacedRecord> | undefined
+  /** Data ids of removed volumes that the cluster no longer knows, and that can still be recovered. */
+  readonly forgotten = new Set<string>()
   readonly #folders: VolumeFolders
 
   constructor(folders: VolumeFolders, driver: (name: string) => VolumeDriver) {
@@ -66,6 +73,19 @@ export class VolumeTable extends Map<string, VolumeState> {
     const changed = { ...volume, ...change }
     this.set(volume.name, changed)
     return changed
+  }
+
+  /** Removes a volume, and keeps its data. */
+  async shelve(volume: VolumeState, nowMs: number): Promise<void> {
+    const { isStored: _stored, referrers: _referrers, users: _users, ...stored } = volume
+    const record = { ...stored, retiredAtMs: nowMs }
+    const shelf = this.#folders.shelf('@removed')
+    const folder = this.#folders.folderOn('@removed', volume)
+    // On a full disk, the time of the rename stands in.
+    await this.#folders.write(record).catch(ignoreErrno('ENOSPC'))
+    await this.#folders.move(volume, folder)
+    this.delete(volume.name)
+    shelf.set(dataIdOf(record), { ...record, folder })
   }
 
   /**

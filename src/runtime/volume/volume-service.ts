@@ -27,6 +27,7 @@ import type {
 } from './contract.ts'
 import { createLocalDriver, createPluginDriver, mountPointOf, type VolumeDriver } from './driver.ts'
 import { dataIdOf, VolumeFolders, type VolumeRecord } from './folders.ts'
+import { KeptDisk } from './kept-disk.ts'
 import { isHeld } from './plugin-mounts.ts'
 import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, type VolumeState } from './table.ts'
 
@@ -46,6 +47,7 @@ export interface VolumeOptions {
 
 export class Volumes implements VolumeService {
   readonly cluster: ClusterDisk
+  readonly kept: KeptDisk
   readonly #folders: VolumeFolders
   readonly #plugins: VolumePlugins | undefined
   readonly #clock: Clock
@@ -61,6 +63,7 @@ export class Volumes implements VolumeService {
     this.#logger = options.logger
     this.#drivers = new Map([['local', createLocalDriver(options.clock)]])
     this.#volumes = new VolumeTable(this.#folders, (name) => this.#driver(name))
+    this.kept = new KeptDisk({ table: this.#volumes, folders: this.#folders, clock: this.#clock })
     this.cluster = createClusterDisk({
       service: this,
       table: this.#volumes,
@@ -81,7 +84,7 @@ export class Volumes implements VolumeService {
   }
 
   stop(): Promise<void> {
-    return this.#folders.stop()
+    return this.#folders.settle()
   }
 
   async create(request: VolumeCreateRequest, referrer?: string): Promise<Volume> {
@@ -211,7 +214,8 @@ export class Volumes implements VolumeService {
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
       refuseLocked(volume)
       if (this.#isOnlyNeeded(name)) throw neededByService(name)
-      await this.#volumes.erase(volume, options)
+      if (volume.description) await this.#volumes.shelve(volume, this.#clock.wallMs())
+      else await this.#volumes.erase(volume, options)
       this.#emit('destroy', name, { driver: driverOf(volume) })
     })
   }
@@ -234,7 +238,8 @@ export class Volumes implements VolumeService {
       if (volume.external || volume.referrers.size > 0 || !labelsMatch(filters, volume.labels)) continue
       if (this.#volumes.needed.some(({ name }) => name === volume.name)) continue
       if (!all && !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)) continue
-      const size = await this.#size(volume)
+      // The data of a service's volume is kept, so it frees no space yet.
+      const size = volume.description ? 0 : await this.#size(volume)
       try {
         await this.remove(volume.name, { force: false })
       } catch (error) {

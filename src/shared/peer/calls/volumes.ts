@@ -1,6 +1,6 @@
 /** The calls for volumes. In a move, the owner answers only the node to which the volume is moving. */
 import * as z from 'zod/mini'
-import { MANAGERS, NODES, TEXTS, type CallTable } from './declaration.ts'
+import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
 /** When a pass began, by the owner's clock. */
 const PASS_START = z.object({ wallMs: z.number(), bootMs: z.number() })
@@ -13,11 +13,22 @@ const PASS = z.object({
   since: z.optional(PASS_START),
 })
 
+/** A node with more lists only its newest ones. */
+export const MAX_POINTS = 5_000
+
 const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
 
 export const VOLUME_CALLS = {
   /** The reply has those of the folders in which the node has files, and those of the volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
+  /** The reply has the node's restore points of the volumes with these names: each a `RestorePoint` in base64. */
+  'points.list': {
+    callers: MANAGERS,
+    request: z.object({ names: z.optional(TEXTS) }),
+    reply: listOf(z.string(), MAX_POINTS),
+  },
+  /** Deletes the restore points and the removed data of these volumes. */
+  'points.delete': { callers: MANAGERS, request: z.object({ volumeIds: TEXTS }), reply: NOTHING },
   /** The reply is the volume's size in bytes. */
   'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },
   'volume.mark': { callers: NODES, request: PASS, reply: PASS_START },

@@ -1,0 +1,141 @@
+/**
+ * Keeps earlier data of volumes on this node, and restores it. docs/design/restore-points.md explains the design.
+ *
+ * Promises: a listed point is complete and on the disk. A point in use is not deleted, and replaced data never is. Nothing
+ * is kept for a volume without an origin, which the leader writes only for the volumes of services.
+ */
+import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
+import type { KeptData } from '../../runtime/volume/index.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { VolumeExtension } from '../../worker/volumes/contract.ts'
+import type { PointComponents } from './contract.ts'
+import { PointOrders } from './orders.ts'
+import { takePeriodicPoints } from './periodic.ts'
+import { fillFromPoint } from './restore.ts'
+import { listExpired } from './retention.ts'
+import { PointSpace } from './space.ts'
+import { PointStore, toDescription, type StoredPoint } from './store.ts'
+
+export type { PointComponents } from './contract.ts'
+
+const PERIOD_MS = 60_000
+/** A clock that is wrong after a boot is corrected within this time. A removed volume must not expire because of it. */
+const EXPIRY_GRACE_MS = 3_600_000
+
+export class RestorePoints {
+  readonly store: PointStore
+  readonly space: PointSpace
+  readonly extension: VolumeExtension
+  readonly #components: PointComponents
+  readonly #orders: PointOrders
+  readonly #describing: ReconcileLoop
+  readonly #periodic: ReconcileLoop
+  readonly #deleting: ReconcileLoop
+  /** The drafts that an earlier process has left. */
+  #leftovers: readonly KeptData[] | undefined
+  #followed: readonly Volume[] = []
+  /** When each point was first seen expired, by data id. Monotonic. */
+  #expiredSinceMs = new Map<string, number>()
+
+  constructor(components: PointComponents) {
+    this.#components = components
+    this.store = new PointStore(components)
+    this.space = new PointSpace(components, this.store)
+    this.#orders = new PointOrders(components, this.store, this.space)
+    this.#describing = new ReconcileLoop(components, {
+      failed: 'cannot store the origin of a volume; retrying',
+      periodMs: PERIOD_MS,
+      round: () => this.#describe(components.assigned()),
+    })
+    this.#periodic = new ReconcileLoop(components, {
+      failed: 'cannot make restore points; retrying',
+      periodMs: PERIOD_MS,
+      round: (signal) => takePeriodicPoints(components, this, signal),
+    })
+    this.#deleting = new ReconcileLoop(components, {
+      failed: 'cannot delete old restore points; retrying',
+      round: (signal) => this.#deleteExpired().finally(() => this.space.enforce(signal)),
+    })
+    this.extension = {
+      operator: ({ operation }) =>
+        operation?.kind?.$case === 'point'
+          ? { prepare: (job) => fillFromPoint(components, this, job), finish: () => Promise.resolve() }
+          : undefined,
+      beforeStart: async (task, volumes, signal) => {
+        if (volumes.length === 0) return
+        // The task is about to change the files that these share with its volume.
+        await this.#deleteRevived()
+        this.#describing.kick()
+        await this.#orders.beforeStart(task, signal)
+      },
+    }
+  }
+
+  start(): void {
+    this.#noteLeftovers()
+    this.#periodic.kick()
+    this.#deleting.kick()
+  }
+
+  /** Call this when the assignments have changed. It costs little unless a volume is among the changes. */
+  follow(): void {
+    const assigned = this.#components.assigned()
+    if (assigned.length === this.#followed.length && assigned.every((volume, at) => volume === this.#followed[at]))
+      return
+    this.#followed = assigned
+    this.#noteLeftovers()
+    this.#describing.kick()
+    this.#orders.kick()
+  }
+
+  /** Must run before this process makes its first draft. */
+  #noteLeftovers(): void {
+    this.#leftovers ??= this.#components.kept.list().filter(({ state }) => state === 'draft')
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([this.#orders, this.#describing, this.#periodic, this.#deleting].map((part) => part.stop()))
+  }
+
+  /** Deletes the points and the removed data of these volumes. Replaced data stays. @throws conflict `point-in-use` */
+  async purge(volumeIds: readonly string[]): Promise<void> {
+    for (const point of this.store.list())
+      if (volumeIds.includes(point.volume.id) && point.kind !== PointKind.REPLACED) await this.store.delete(point)
+  }
+
+  /** Replaced data has no claims, and so keeps the description of the volume that it was. */
+  async #describe(volumes: readonly Volume[]): Promise<void> {
+    await this.#deleteRevived()
+    for (const volume of volumes)
+      if (volume.origin?.disposable === false && volume.claims.length > 0)
+        await this.#components.kept.describe(volume.secretHash, toDescription(volume))
+  }
+
+  async #deleteRevived(): Promise<void> {
+    const { kept } = this.#components
+    for (const data of kept.list()) if (data.state === 'revived') await kept.delete(data)
+  }
+
+  async #deleteExpired(): Promise<void> {
+    const { clock, kept } = this.#components
+    for (const data of this.#leftovers ?? []) await kept.delete(data)
+    this.#leftovers = []
+    const nowMs = clock.monotonicMs()
+    const expired = listExpired(this.store.list(), clock.wallMs(), (point) => this.#isLive(point))
+    this.#expiredSinceMs = new Map(
+      expired.map(({ data }) => [data.dataId, this.#expiredSinceMs.get(data.dataId) ?? nowMs]),
+    )
+    for (const point of expired) {
+      const graceMs = point.kind === PointKind.REMOVED ? EXPIRY_GRACE_MS : 0
+      const isDue = nowMs - (this.#expiredSinceMs.get(point.data.dataId) ?? nowMs) >= graceMs
+      if (isDue && !this.store.isInUse(point)) await this.store.delete(point)
+    }
+  }
+
+  /** Until the assignments have come, any volume of that name counts. */
+  #isLive({ volume }: StoredPoint): boolean {
+    const { assigned, nodeId, disk } = this.#components
+    const owned = assigned().find((each) => each.name === volume.name && each.nodeId === nodeId())
+    return owned ? owned.id === volume.id : disk.find(volume.name) !== undefined
+  }
+}

@@ -1,0 +1,99 @@
+/** Follows the orders for restore points in this node's assignments, and reports until the store has the answers. */
+import { PointGoal, PointState, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
+import { Waiters } from '../../shared/base/waiters.ts'
+import { PointCapture } from './capture.ts'
+import type { PointComponents } from './contract.ts'
+import { isFinal, OrderRun, type OrderedVolume } from './order-run.ts'
+import type { PointSpace } from './space.ts'
+import type { PointStore } from './store.ts'
+
+export class PointOrders {
+  readonly #components: PointComponents
+  readonly #store: PointStore
+  readonly #space: PointSpace
+  readonly #loop: ReconcileLoop
+  /** By the id of the order. */
+  readonly #runs = new Map<string, OrderRun>()
+  readonly #starts = new Waiters()
+
+  constructor(components: PointComponents, store: PointStore, space: PointSpace) {
+    this.#components = components
+    this.#store = store
+    this.#space = space
+    const failed = 'cannot answer an order for a restore point; retrying'
+    this.#loop = new ReconcileLoop(components, { failed, round: (signal) => this.#round(signal) })
+  }
+
+  /** Call this when the assigned volumes have changed. */
+  kick(): void {
+    if (this.#runs.size > 0 || this.#listOrdered().length > 0) this.#loop.kick()
+    this.#starts.notify()
+  }
+
+  async stop(): Promise<void> {
+    await this.#loop.stop()
+    await Promise.allSettled(this.#runs.values().map((run) => run.end()))
+  }
+
+  /**
+   * Takes the points that are due before this task starts, and waits until the store has the result. Otherwise a crash
+   * could lose a failure, and the next attempt would capture files that the task has opened.
+   */
+  async beforeStart({ spec, volumeIds }: Task, signal: AbortSignal): Promise<void> {
+    const image = spec?.runtime?.$case === 'container' ? spec.runtime.value.image : undefined
+    const listHolding = (): readonly OrderedVolume[] =>
+      this.#listOrdered().filter(
+        (volume) => volumeIds.includes(volume.id) && volume.pointOrder.image === image && holds(volume),
+      )
+    for (let holding = listHolding(); holding.length > 0; holding = listHolding()) {
+      const due = holding.filter(
+        ({ pointOrder }) => pointOrder.goal === PointGoal.TAKE_AT_START && !isFinal(pointOrder.result),
+      )
+      for (const [id, volumes] of groupByOrder(due)) this.#provideRun(id).take(volumes)
+      await this.#starts.next(() => true, signal)
+    }
+  }
+
+  async #round(signal: AbortSignal): Promise<void> {
+    const ordered = this.#listOrdered()
+    const groups = groupByOrder(ordered)
+    const ended = [...this.#runs].filter(([id]) => !groups.has(id))
+    for (const [id] of ended) this.#runs.delete(id)
+    for (const [id, volumes] of groups) this.#provideRun(id).follow(volumes)
+    const news = ordered.flatMap((volume) => {
+      const { id: pointId, goal, result: stored } = volume.pointOrder
+      const result = this.#runs.get(pointId)?.resultOf(volume)
+      const isNews = result !== undefined && !isFinal(stored) && result.state > (stored?.state ?? 0)
+      return isNews ? { volumeId: volume.id, pointId, goal, result } : []
+    })
+    await Promise.all(ended.map(([, run]) => run.end()))
+    if (news.length > 0) await this.#components.report(news.slice(0, MAX_REPORT_ITEMS), signal)
+  }
+
+  #provideRun(id: string): OrderRun {
+    const known = this.#runs.get(id)
+    if (known) return known
+    const capture = new PointCapture(this.#components, this.#space)
+    const run = new OrderRun(this.#components, { store: this.#store, capture, changed: () => this.#loop.kick() })
+    this.#runs.set(id, run)
+    return run
+  }
+
+  /** An order ends for this node when its volume is moved or replaced. */
+  #listOrdered(): readonly OrderedVolume[] {
+    const { assigned, nodeId } = this.#components
+    const isOrdered = (volume: Volume): volume is OrderedVolume =>
+      volume.nodeId === nodeId() && volume.pointOrder?.dataId === volume.secretHash
+    return assigned().filter(isOrdered)
+  }
+}
+
+const groupByOrder = (volumes: readonly OrderedVolume[]) => Map.groupBy(volumes, ({ pointOrder }) => pointOrder.id)
+
+/** Returns true while tasks with the order's image must not start. */
+function holds({ pointOrder: { goal, required, result } }: OrderedVolume): boolean {
+  if (goal !== PointGoal.TAKE_AT_START) return goal === PointGoal.COMPARE
+  return required ? result?.state !== PointState.TAKEN : !isFinal(result)
+}

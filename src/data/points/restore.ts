@@ -1,0 +1,46 @@
+/** Fills the staged volume of a restore from a point on this node. The volume's current data is not touched. */
+import assert from 'node:assert/strict'
+import { PointKind } from '../../../proto/gen/objects.ts'
+import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import { conflict } from '../../shared/base/errors.ts'
+import type { VolumeJob } from '../../worker/volumes/contract.ts'
+import type { PointComponents } from './contract.ts'
+import { whileUnmounted } from './order-run.ts'
+import { placeOf, type PointSpace } from './space.ts'
+import type { PointStore, StoredPoint } from './store.ts'
+
+/** @throws not-found `no-restore-point`; resource-exhausted `no-space`; conflict `volume-in-use` */
+export async function fillFromPoint(
+  components: PointComponents,
+  { store, space }: { readonly store: PointStore; readonly space: PointSpace },
+  job: VolumeJob,
+): Promise<void> {
+  const { kind } = job.operation
+  assert(kind?.$case === 'point' && kind.value.volume !== undefined)
+  using point = store.open(kind.value.volume, kind.value.id)
+  const fill = (signal: AbortSignal): Promise<void> => transfer(components, space, point, { ...job, signal })
+  // Replaced data is a volume, which a user may be looking at.
+  if (point.kind === PointKind.REPLACED) await whileUnmounted(components.disk, point.keptAs, job.signal, fill)
+  else await fill(job.signal)
+  if (store.find(point.volume.id, point.id) === undefined)
+    throw conflict('volume-in-use', `volume ${point.volume.name} has come back into use while it was copied`)
+}
+
+async function transfer(
+  { clock, kept, snapshots, makeRoom }: PointComponents,
+  space: PointSpace,
+  { kind, data, isSnapshot }: StoredPoint,
+  { staged, signal }: VolumeJob,
+): Promise<void> {
+  // A removed volume must be able to return also if the disk has no room for a copy.
+  const returns = kind === PointKind.REMOVED && data.name === staged.name
+  if (returns) await kept.markRevival(data, staged)
+  if (data.driver === staged.driver.name && isSnapshot) return await snapshots.take(data, staged.path, 'writable')
+  if (data.driver === staged.driver.name && returns) return await kept.link(data, staged, signal)
+  const bytes = (await usedSpace(data.path, signal)) - (await usedSpace(staged.path, signal))
+  await space.makeRoom(placeOf(staged.driver.name), bytes)
+  await makeRoom(staged.path, bytes)
+  using claim = await claimSpace(clock, staged.path, { bytes, purpose: `the restored ${staged.name}` })
+  const either = AbortSignal.any([signal, claim.signal])
+  await copyFolder(data.path, staged.path, { live: false, since: undefined, clock, signal: either })
+}

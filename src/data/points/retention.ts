@@ -1,0 +1,107 @@
+/** Decides how long restore points are kept, and in which order they yield when space is short. Pure. */
+import { PointKind } from '../../../proto/gen/objects.ts'
+import type { Space } from './contract.ts'
+
+const MINUTE_MS = 60_000
+const HOUR_MS = 60 * MINUTE_MS
+const WEEK_MS = 7 * 24 * HOUR_MS
+
+/** Within each span, the data can be restored as of every multiple of the step. That makes at most 68 points. */
+const THINNING = [
+  { spanMs: 30 * MINUTE_MS, stepMs: 1 },
+  { spanMs: 3 * HOUR_MS, stepMs: 10 * MINUTE_MS },
+  { spanMs: 24 * HOUR_MS, stepMs: HOUR_MS },
+]
+/** The number of releases whose points a volume keeps. A copy takes as much space as the volume. */
+const RELEASES_KEPT = { snapshots: 10, copies: 3 }
+
+export interface Retained {
+  readonly kind: PointKind
+  readonly timeMs: number
+  readonly beforeRelease: number
+  readonly isSnapshot: boolean
+  readonly volume: { readonly id: string; readonly origin?: { readonly disposable: boolean } | undefined }
+}
+
+/** Returns each point with the later ones of its volume and kind. @param points the oldest first */
+function withLater<Point extends Retained>(points: readonly Point[]) {
+  const series = [...Map.groupBy(points, ({ volume, kind }) => `${volume.id}/${kind}`).values()]
+  return series.flatMap((own) => own.map((point, index) => ({ point, later: own.slice(index + 1) })))
+}
+
+function countLaterReleases(point: Retained, later: readonly Retained[]): number {
+  return new Set([point, ...later].map(({ beforeRelease }) => beforeRelease)).size - 1
+}
+
+/**
+ * Returns the points that are no longer kept, however much space there is.
+ *
+ * @param points the oldest first
+ * @param isLive returns true if this node still has the point's volume
+ */
+export function listExpired<Point extends Retained>(
+  points: readonly Point[],
+  nowMs: number,
+  isLive: (point: Point) => boolean,
+): readonly Point[] {
+  const hasExpired = (point: Point, later: readonly Point[]): boolean => {
+    const { kind, timeMs, volume, isSnapshot } = point
+    const isOld = nowMs - timeMs > WEEK_MS
+    if (kind === PointKind.REPLACED) return false
+    if (kind === PointKind.REMOVED) return isOld
+    if (!isLive(point) && (isOld || volume.origin?.disposable === true)) return true
+    if (kind === PointKind.PERIODIC) return later[0] !== undefined && !coversStep(timeMs, later[0].timeMs, nowMs)
+    const releases = countLaterReleases(point, later)
+    return releases >= RELEASES_KEPT[isSnapshot ? 'snapshots' : 'copies'] || (releases > 0 && isOld)
+  }
+  return withLater(points).flatMap(({ point, later }) => (hasExpired(point, later) ? [point] : []))
+}
+
+/** A point stands for the time until the next one. So that of a volume that was idle for a week survives the next change. */
+function coversStep(fromMs: number, untilMs: number, nowMs: number): boolean {
+  return THINNING.some(({ spanMs, stepMs }) => Math.ceil(Math.max(fromMs, nowMs - spanMs) / stepMs) * stepMs < untilMs)
+}
+
+/**
+ * Returns the points in the order in which they yield. `spare` ones yield to anything, and `last` ones only to live data.
+ * Replaced data is in neither list.
+ *
+ * @param points the oldest first
+ */
+export function rankForDeletion<Point extends Retained>(
+  points: readonly Point[],
+): Record<'spare' | 'last', readonly Point[]> {
+  const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
+  const releases = ofKind(PointKind.RELEASE)
+  const newest = new Set(
+    withLater(releases).flatMap(({ point, later }) => (countLaterReleases(point, later) > 0 ? [] : [point])),
+  )
+  return {
+    spare: [...ofKind(PointKind.PERIODIC), ...releases.filter((point) => !newest.has(point))],
+    // A removed volume may be the only copy of its data.
+    last: [...releases.filter((point) => newest.has(point)), ...ofKind(PointKind.REMOVED)],
+  }
+}
+
+/** A file system has reached a limit if it has less free than the share, and less than the number. */
+export interface SpaceLimit {
+  readonly share: number
+  readonly bytes: number
+  readonly inodes: number
+}
+
+/** No point is made, and spare ones yield. This is just above the limit at which `essaim status` warns. */
+export const SHORT: SpaceLimit = { share: 0.11, bytes: 11e9, inodes: 1.1e6 }
+/** The last points may yield. The builds of releases, moves and backups stop before it. */
+export const CRITICAL: SpaceLimit = { share: 0.04, bytes: 512e6, inodes: 10_000 }
+/** Nothing can be written. */
+export const FULL: SpaceLimit = { share: 0.01, bytes: 4e6, inodes: 100 }
+
+/** Returns how many bytes can be written before the limit; negative beyond it. */
+export function computeRoom(
+  { freeBytes, totalBytes, freeInodes = 0, totalInodes = 0 }: Space,
+  limit: SpaceLimit,
+): number {
+  const bytes = freeBytes - Math.min(totalBytes * limit.share, limit.bytes)
+  return freeInodes < Math.min(totalInodes * limit.share, limit.inodes) ? Math.min(bytes, -1) : bytes
+}

@@ -1,0 +1,195 @@
+/** Deletes restore points when space is short. retention.ts has the order and the limits. */
+import { readFileSync } from 'node:fs'
+import { PointKind } from '../../../proto/gen/objects.ts'
+import { usedSpace } from '../../runtime/volume/index.ts'
+import { writeDurably } from '../../shared/base/durable-file.ts'
+import { resourceExhausted } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { formatSize } from '../../shared/base/units.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
+import type { PointComponents, Space } from './contract.ts'
+import { computeRoom, CRITICAL, FULL, rankForDeletion, SHORT } from './retention.ts'
+import type { PointStore, StoredPoint } from './store.ts'
+
+/** Local volumes and their copies are on the disk, replicated volumes and their snapshots in the pool. */
+export type Place = 'disk' | 'pool'
+export const placeOf = (driver: string | undefined): Place => (driver === REPLICATED ? 'pool' : 'disk')
+
+/** A pull or a build that fills the disk fails, and frees its space within this time. */
+const FULL_FOR_MS = 60_000
+/** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
+const POOL_BUDGET = { bytes: 2e9, factor: 4 }
+/** Younger points are exempt, because the sizes of volumes may be this old. */
+const BUDGET_AGE_MS = 15 * 60_000
+/** A deletion of one of the last points is reported for this time. */
+const LOSS_SHOWN_MS = 24 * 3_600_000
+const LOSSES_KEPT = 10
+
+interface Loss {
+  readonly atMs: number
+  /** "the removed volume shop_db" */
+  readonly what: string
+}
+
+/** What is known about a place since it last had room. */
+interface Pressure {
+  /** The size of the live volumes at that time, by data id. */
+  readonly sizes: ReadonlyMap<string, number>
+  rounds: number
+  /** Monotonic. */
+  fullSinceMs: number
+}
+
+export class PointSpace {
+  readonly #components: PointComponents
+  readonly #store: PointStore
+  readonly #deletions = new SerialQueue()
+  readonly #pressures = new Map<Place, Pressure>()
+  #losses: readonly Loss[]
+
+  constructor(components: PointComponents, store: PointStore) {
+    this.#components = components
+    this.#store = store
+    this.#losses = readLosses(components.lossFile)
+  }
+
+  /** Call this every few seconds. */
+  async enforce(signal: AbortSignal): Promise<void> {
+    if (this.#store.list().length === 0) return
+    await this.#limitPool()
+    // The pool may be a folder of the disk, so the spare points of both go first.
+    for (const place of ['pool', 'disk'] as const) await this.makeRoom(place, 0)
+    for (const place of ['pool', 'disk'] as const) await this.#yieldToLiveData(place, signal)
+  }
+
+  /** Deletes caches and spare points until `bytes` fit without making space short, as far as that is possible. */
+  makeRoom(place: Place, bytes: number): Promise<void> {
+    return this.#deletions.run(async () => {
+      const { spare } = this.#rank(place)
+      if (spare.length === 0 || (await this.#measureRoom(place)) >= bytes) return
+      await this.#components.freeCaches()
+      // Points must not go for a copy that would not fit anyway.
+      if (bytes > 0 && (await this.#measureRoom(place)) + sum(spare.map(({ sizeBytes }) => sizeBytes)) < bytes) return
+      for (const point of spare) if ((await this.#measureRoom(place)) < bytes) await this.#delete(point)
+    })
+  }
+
+  /** Makes room for a new point. @throws resource-exhausted `no-space` if it would make space short */
+  async require(place: Place, bytes: number): Promise<void> {
+    await this.makeRoom(place, bytes)
+    const lacking = bytes - (await this.#measureRoom(place))
+    if (lacking > 0)
+      throw resourceExhausted(
+        'no-space',
+        `the ${place} of its node is too full; free ${formatSize(Math.ceil(lacking))} there`,
+      )
+  }
+
+  /** Deletes one spare point of the disk, for an image that a service needs. Returns false if there is none. */
+  yieldOne(): Promise<boolean> {
+    return this.#deletions.run(async () => {
+      const [point] = this.#rank('disk').spare
+      return point !== undefined && (await this.#delete(point))
+    })
+  }
+
+  /** Returns which of the last points were deleted within a day, such as "the removed volume shop_db". */
+  listLosses(): readonly string[] {
+    const sinceMs = this.#components.clock.wallMs() - LOSS_SHOWN_MS
+    return this.#losses.filter(({ atMs }) => atMs > sinceMs).map(({ what }) => what)
+  }
+
+  async #limitPool(): Promise<void> {
+    const { clock, snapshots, assigned } = this.#components
+    const others = this.#store.list().filter(({ kind, isSnapshot }) => isSnapshot && kind === PointKind.REMOVED)
+    const volumes = assigned().filter(({ driver }) => driver?.name === REPLICATED)
+    const budget =
+      POOL_BUDGET.bytes + POOL_BUDGET.factor * sum([...volumes, ...others].map(({ sizeBytes }) => sizeBytes))
+    if (volumes.length === 0 || (snapshots.measure()?.imageUsedBytes ?? 0) <= budget) return
+    const old = this.#rank('pool').spare.filter(
+      ({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs < clock.wallMs() - BUDGET_AGE_MS,
+    )
+    // An idle volume keeps its only point, which takes no space.
+    const oldest = old.find((point) => point !== old.findLast(({ volume }) => volume.id === point.volume.id))
+    if (oldest) await this.#delete(oldest)
+  }
+
+  /** Deletes one of the last points if volumes have grown by more than is left, or if the place stays completely full. */
+  async #yieldToLiveData(place: Place, signal: AbortSignal): Promise<void> {
+    const { clock, assigned } = this.#components
+    const space = await this.#measure(place)
+    const pressure = this.#pressures.get(place)
+    if (pressure === undefined || computeRoom(space, CRITICAL) >= 0) {
+      const sizes = new Map(assigned().map(({ secretHash, sizeBytes }) => [secretHash, sizeBytes]))
+      // Before the assignments have come, all data would count as growth.
+      if (sizes.size > 0 || this.#components.disk.live().length === 0)
+        this.#pressures.set(place, { sizes, rounds: 0, fullSinceMs: Infinity })
+      return
+    }
+    const nowMs = clock.monotonicMs()
+    pressure.rounds += 1
+    pressure.fullSinceMs = computeRoom(space, FULL) < 0 ? Math.min(pressure.fullSinceMs, nowMs) : Infinity
+    const [point] = this.#rank(place).last
+    // The first round may see a pull that is about to fail.
+    if (point === undefined || pressure.rounds === 1) return
+    const staysFull = nowMs - pressure.fullSinceMs >= FULL_FOR_MS
+    if (!staysFull && (await this.#measureGrowth(place, pressure, signal)) <= space.freeBytes) return
+    await this.#components.freeCaches()
+    if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(point)))
+      await this.#noteLoss(point)
+  }
+
+  async #measureGrowth(place: Place, { sizes }: Pressure, signal: AbortSignal): Promise<number> {
+    let bytes = 0
+    for (const { driver, isMounted, path, dataId } of this.#components.disk.live())
+      if (isMounted && placeOf(driver.name) === place)
+        bytes += (await usedSpace(path, signal)) - (sizes.get(dataId) ?? 0)
+    return bytes
+  }
+
+  async #noteLoss({ kind, volume, beforeRelease }: StoredPoint): Promise<void> {
+    const { clock, lossFile } = this.#components
+    const what =
+      kind === PointKind.REMOVED
+        ? `the removed volume ${volume.name}`
+        : `the restore point of ${volume.name} from before release ${beforeRelease}`
+    this.#losses = [...this.#losses, { atMs: clock.wallMs(), what }].slice(-LOSSES_KEPT)
+    await writeDurably(lossFile, JSON.stringify(this.#losses))
+  }
+
+  #rank(place: Place): Record<'spare' | 'last', readonly StoredPoint[]> {
+    const { spare, last } = rankForDeletion(this.#store.list())
+    const mayGo = (point: StoredPoint): boolean => placeOf(point.data.driver) === place && !this.#store.isInUse(point)
+    return { spare: spare.filter(mayGo), last: last.filter(mayGo) }
+  }
+
+  /** Resolves when the space is free. Returns false if the point has come into use. */
+  async #delete(point: StoredPoint): Promise<boolean> {
+    const { logger, snapshots } = this.#components
+    if (this.#store.isInUse(point)) return false
+    logger.info({ volume: point.volume.name, point: point.id }, 'deleting a restore point, because space is short')
+    await this.#store.delete(point)
+    if (point.isSnapshot) await snapshots.settle()
+    return true
+  }
+
+  async #measure(place: Place): Promise<Space> {
+    if (place === 'disk') return await this.#components.measureDisk()
+    return this.#components.snapshots.measure() ?? { freeBytes: 0, totalBytes: 0 }
+  }
+
+  async #measureRoom(place: Place): Promise<number> {
+    return computeRoom(await this.#measure(place), SHORT)
+  }
+}
+
+const sum = (sizes: readonly number[]): number => sizes.reduce((total, size) => total + Math.max(0, size), 0)
+
+/** A missing or damaged file only ends an alert early. */
+function readLosses(file: string): readonly Loss[] {
+  try {
+    return (JSON.parse(readFileSync(file, 'utf8')) as Loss[]).map(({ atMs, what }) => ({ atMs, what }))
+  } catch {
+    return []
+  }
+}

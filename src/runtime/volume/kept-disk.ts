@@ -1,0 +1,159 @@
+/**
+ * The earlier data of volumes on this node's disks: restore points, removed volumes, and replaced data. Each is a volume's
+ * folder with its record, so the volume's driver finds and deletes it. src/data/points decides what is kept.
+ */
+import { statSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import type { Clock } from '../../shared/base/clock.ts'
+import { notFound } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import { runConfined, WRITE_FILES } from '../confined/index.ts'
+import { syncFilesystem } from '../layers/linux/syscalls.ts'
+import { deleteTree } from '../tree/index.ts'
+import type { DiskVolume, PointFacts, VolumeDescription } from './contract.ts'
+import { mountPointOf } from './driver.ts'
+import { dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
+import { driverOf, formatCreationTime, isRecoverable, type VolumeTable } from './table.ts'
+
+export interface KeptData {
+  /** A `draft` is a point that is not complete. `revived` is a removed volume whose files a live one has taken over. */
+  readonly state: 'draft' | 'point' | 'removed' | 'revived' | 'replaced'
+  readonly dataId: string
+  /** Replaced data has another name than its description. */
+  readonly name: string
+  readonly driver: string
+  /** The folder with the data. */
+  readonly path: string
+  readonly description: VolumeDescription
+  /** When it was captured, removed or replaced. */
+  readonly timeMs: number
+  readonly point: PointFacts | undefined
+}
+
+export class KeptDisk {
+  readonly #table: VolumeTable
+  readonly #folders: VolumeFolders
+  readonly #clock: Clock
+
+  constructor(components: { readonly table: VolumeTable; readonly folders: VolumeFolders; readonly clock: Clock }) {
+    this.#table = components.table
+    this.#folders = components.folders
+    this.#clock = components.clock
+  }
+
+  list(): readonly KeptData[] {
+    const points = [...this.#folders.shelf('@points').values()]
+    const removed = [...this.#folders.shelf('@removed').values()].filter(isRecoverable)
+    const replaced = [...this.#table.values()].filter(
+      ({ name, description }) => description && description.name !== name,
+    )
+    return [
+      ...points.map((record) => this.#toKept(record, record.point ? 'point' : 'draft')),
+      ...removed.map((record) => this.#toKept(record, this.#isRevived(record) ? 'revived' : 'removed')),
+      ...replaced.map((record) => this.#toKept(record, 'replaced')),
+    ]
+  }
+
+  #isRevived({ name, revivedAs }: PlacedRecord): boolean {
+    const live = this.#table.get(name)
+    return live !== undefined && dataIdOf(live) === revivedAs
+  }
+
+  #toKept(record: PlacedRecord, state: KeptData['state']): KeptData {
+    const { name, description = { name }, point, retiredAtMs, folder } = record
+    const timeMs = point?.timeMs ?? retiredAtMs ?? Math.floor(statSync(folder, { throwIfNoEntry: false })?.ctimeMs ?? 0)
+    const path = this.#table.dataPath(record) ?? ''
+    return { state, dataId: dataIdOf(record), name, driver: driverOf(record), path, description, timeMs, point }
+  }
+
+  /** Stores the description with the live volume that has this data. From then on, a removal keeps the data. */
+  async describe(dataId: string, description: VolumeDescription): Promise<void> {
+    const { name } = description
+    if (JSON.stringify(this.#table.get(name)?.description) === JSON.stringify(description)) return
+    await this.#table.changes.run(name, async () => {
+      const volume = this.#table.get(name)
+      if (volume && dataIdOf(volume) === dataId) await this.#table.update(volume, { description })
+    })
+  }
+
+  /** Records a draft. The caller puts the data at its path, which exists only with the driver `local`. */
+  async createDraft({ name, driver }: DiskVolume): Promise<KeptData> {
+    const shelf = this.#folders.shelf('@points')
+    const record = {
+      name,
+      labels: {},
+      options: null,
+      createdAt: formatCreationTime(this.#clock),
+      secret: newLocalId(),
+      ...(driver.name !== 'local' && { driver: driver.name }),
+    }
+    const placed = { ...record, folder: this.#folders.folderOn('@points', record) }
+    await this.#folders.make(placed)
+    shelf.set(dataIdOf(placed), placed)
+    return this.#toKept(placed, 'draft')
+  }
+
+  /** Writes a draft to the disk, and makes it a point. */
+  async seal({ dataId, path, driver }: KeptData, description: VolumeDescription, point: PointFacts): Promise<void> {
+    // A snapshot is on the disk already.
+    if (driver === 'local') await syncFilesystem(path)
+    await this.#update('@points', dataId, { description, point })
+  }
+
+  /** Marks a removed volume to count as `revived` from the moment at which the staged volume is installed. */
+  markRevival({ dataId }: KeptData, staged: DiskVolume): Promise<void> {
+    return this.#update('@removed', dataId, { revivedAs: staged.dataId })
+  }
+
+  /**
+   * Fills a staged volume with hard links to the files of a removed one, which takes no space. Both must be local. Call
+   * `markRevival` first: containers will change these files.
+   */
+  async link(removed: KeptData, staged: DiskVolume, signal: AbortSignal): Promise<void> {
+    // A hard link cannot cross a mount, so the program sees all volumes. No container can change what it reads.
+    const root = dirname(dirname(dirname(staged.path)))
+    const paths = [removed.path, staged.path].map((path) => join('/volumes', relative(root, path)))
+    await deleteTree(staged.path)
+    const program = runConfined({
+      command: ['cp', '--archive', '--link', '--no-dereference', '--no-target-directory', ...paths],
+      mounts: [{ source: root, target: '/volumes', writable: true }],
+      capabilities: WRITE_FILES,
+      signal,
+    })
+    program.stdout.resume()
+    await program.ended
+  }
+
+  /** Deletes a draft, a point or the data of a removed volume. Replaced data is a volume, which only a user removes. */
+  async delete({ dataId }: KeptData): Promise<void> {
+    await this.#table.changes.run(dataId, async () => {
+      const point = this.#folders.shelf('@points').get(dataId)
+      const removed = this.#folders.shelf('@removed').get(dataId)
+      if (point) await this.#deletePoint(point)
+      else if (removed && isRecoverable(removed)) await this.#deleteRemoved(removed)
+    })
+    await this.#folders.settle()
+  }
+
+  async #deletePoint(record: PlacedRecord): Promise<void> {
+    await this.#table.driver(driverOf(record)).remove(record, { force: false })
+    await this.#folders.delete(record.folder)
+    this.#folders.shelf('@points').delete(dataIdOf(record))
+  }
+
+  /** The record stays until the cluster knows of the removal: see `ClusterDisk.forgetRemoved`. */
+  async #deleteRemoved(record: PlacedRecord): Promise<void> {
+    await this.#table.driver(driverOf(record)).remove(record, { force: false })
+    await this.#folders.delete(mountPointOf(record))
+    this.#table.forgotten.delete(dataIdOf(record))
+  }
+
+  #update(shelf: Shelf, dataId: string, change: Partial<PlacedRecord>): Promise<void> {
+    return this.#table.changes.run(dataId, async () => {
+      const record = this.#folders.shelf(shelf).get(dataId)
+      if (record === undefined) throw notFound('no-restore-point', 'the restore point was deleted meanwhile')
+      await this.#folders.write({ ...record, ...change })
+      this.#folders.shelf(shelf).set(dataId, { ...record, ...change })
+    })
+  }
+}
