@@ -4031,6 +4031,7 @@ components:
         - git-unreachable
         - git-undeployed
         - git-drift
+        - builder-missing
         - route-conflict
         - proxy
         - route-invalid
@@ -4939,6 +4940,11 @@ components:
         Variables:
           type: object
           additionalProperties:
+            type: string
+        Unconfirmed:
+          description: The names that a deployer has set or removed, and no admin since. Missing if there are none.
+          type: array
+          items:
             type: string
       required:
         - Variables

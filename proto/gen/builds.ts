@@ -57,6 +57,8 @@ export interface BuildStep {
   readonly architecture: string;
   /** Whether a build of this release was assigned before. */
   readonly hasBegun: boolean;
+  /** Whose uploads have the context: see `toUploadScope`. */
+  readonly uploadScope: string;
 }
 
 export interface BuildStep_KnownBasesEntry {
@@ -80,10 +82,11 @@ export interface DeliveryStep_Image {
 export interface ImageResult {
   readonly releaseId: string;
   readonly key: string;
-  readonly result?: { readonly $case: "built"; readonly value: ImageBuild } | {
-    readonly $case: "error";
-    readonly value: string;
-  } | undefined;
+  readonly result?:
+    | { readonly $case: "built"; readonly value: ImageBuild }
+    | { readonly $case: "error"; readonly value: string }
+    | { readonly $case: "delivered"; readonly value: boolean }
+    | undefined;
 }
 
 export interface KeptImages {
@@ -102,6 +105,8 @@ export interface KeptImages {
   readonly workers: { [key: string]: KeptImages_Nodes };
   /** The same with managers, but only for releases that the leader has carried out. They take images from registries. */
   readonly runners: { [key: string]: KeptImages_Nodes };
+  /** Those of the deployers who have built for a kept release. */
+  readonly uploadScopes: readonly string[];
 }
 
 export interface KeptImages_WorkersEntry {
@@ -369,6 +374,7 @@ function createBaseBuildStep(): BuildStep {
     keeperIds: [],
     architecture: "",
     hasBegun: false,
+    uploadScope: "",
   };
 }
 
@@ -400,6 +406,9 @@ export const BuildStep = {
     }
     if (message.hasBegun !== false) {
       writer.uint32(72).bool(message.hasBegun);
+    }
+    if (message.uploadScope !== "") {
+      writer.uint32(722).string(message.uploadScope);
     }
     return writer;
   },
@@ -477,6 +486,13 @@ export const BuildStep = {
 
           message.hasBegun = reader.bool();
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.uploadScope = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -510,6 +526,7 @@ export const BuildStep = {
     message.keeperIds = object.keeperIds?.map((e) => e) || [];
     message.architecture = object.architecture ?? "";
     message.hasBegun = object.hasBegun ?? false;
+    message.uploadScope = object.uploadScope ?? "";
     return message;
   },
 };
@@ -712,6 +729,9 @@ export const ImageResult = {
       case "error":
         writer.uint32(34).string(message.result.value);
         break;
+      case "delivered":
+        writer.uint32(720).bool(message.result.value);
+        break;
     }
     return writer;
   },
@@ -751,6 +771,13 @@ export const ImageResult = {
 
           message.result = { $case: "error", value: reader.string() };
           continue;
+        case 90:
+          if (tag !== 720) {
+            break;
+          }
+
+          message.result = { $case: "delivered", value: reader.bool() };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -773,6 +800,9 @@ export const ImageResult = {
     if (object.result?.$case === "error" && object.result?.value !== undefined && object.result?.value !== null) {
       message.result = { $case: "error", value: object.result.value };
     }
+    if (object.result?.$case === "delivered" && object.result?.value !== undefined && object.result?.value !== null) {
+      message.result = { $case: "delivered", value: object.result.value };
+    }
     return message;
   },
 };
@@ -787,6 +817,7 @@ function createBaseKeptImages(): KeptImages {
     building: [],
     workers: {},
     runners: {},
+    uploadScopes: [],
   };
 }
 
@@ -816,6 +847,9 @@ export const KeptImages = {
     Object.entries(message.runners).forEach(([key, value]) => {
       KeptImages_RunnersEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
     });
+    for (const v of message.uploadScopes) {
+      writer.uint32(722).string(v!);
+    }
     return writer;
   },
 
@@ -888,6 +922,13 @@ export const KeptImages = {
             message.runners[entry8.key] = entry8.value;
           }
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.uploadScopes.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -926,6 +967,7 @@ export const KeptImages = {
       },
       {},
     );
+    message.uploadScopes = object.uploadScopes?.map((e) => e) || [];
     return message;
   },
 };

@@ -744,6 +744,15 @@ export interface ServiceSpec {
     | undefined;
   /** Essaim only: moves tasks when a node joins or returns. */
   readonly rebalance: boolean;
+  /** The leader sets this for the services of stacks. It is part of the spec, so that each earlier version has its own. */
+  readonly authors?: SpecAuthors | undefined;
+}
+
+/** The deployers who have chosen those parts of a spec that clients take over into the next one (src/shared/access/authors.ts). */
+export interface SpecAuthors {
+  readonly image: readonly string[];
+  /** Of the mounts that a relative path of a Compose file can stand for. */
+  readonly paths: readonly string[];
 }
 
 export interface UpdateStatus {
@@ -1065,6 +1074,8 @@ export interface ImageBuild {
   readonly image: string;
   /** The versions of the base images, by their names in the Dockerfile. */
   readonly bases: { [key: string]: string };
+  /** The id of the deployer whose files, base images and secrets it gets; "" for an admin. Absent in old builds. */
+  readonly author?: string | undefined;
 }
 
 export interface ImageBuild_BasesEntry {
@@ -1080,9 +1091,16 @@ export interface StackVariables {
   readonly values: { [key: string]: string };
   /** The names that a deployer has set or removed, and no admin since. */
   readonly changedByDeployers: readonly string[];
+  /** The id of that deployer, by name. Old changes have none. */
+  readonly authors: { [key: string]: string };
 }
 
 export interface StackVariables_ValuesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface StackVariables_AuthorsEntry {
   readonly key: string;
   readonly value: string;
 }
@@ -1129,6 +1147,8 @@ export interface GitSource {
   readonly branches: readonly GitBranch[];
   /** The branches were listed since the address and the pattern have changed. So a further branch is a new one. */
   readonly listed: boolean;
+  /** The deployer who has chosen the branch or the files, until an admin names both. */
+  readonly projectAuthor?: string | undefined;
 }
 
 export interface GitSource_RegistryAuthEntry {
@@ -1146,6 +1166,8 @@ export interface PreviewSettings {
   readonly dataFrom: string;
   /** The most that a task may use. */
   readonly memoryBytes: number;
+  /** The deployer who has chosen the domain. Each release of a preview checks that it still could. */
+  readonly author?: string | undefined;
 }
 
 export interface GitBranch {
@@ -1890,7 +1912,11 @@ export interface SecretSpec {
 export interface Secret {
   readonly id: string;
   readonly meta: Meta | undefined;
-  readonly spec: SecretSpec | undefined;
+  readonly spec:
+    | SecretSpec
+    | undefined;
+  /** The id of the deployer who has chosen the data; "" for an admin. Absent outside stacks, and in old objects. */
+  readonly author?: string | undefined;
 }
 
 export interface ConfigSpec {
@@ -1902,7 +1928,11 @@ export interface ConfigSpec {
 export interface Config {
   readonly id: string;
   readonly meta: Meta | undefined;
-  readonly spec: ConfigSpec | undefined;
+  readonly spec:
+    | ConfigSpec
+    | undefined;
+  /** The id of the deployer who has chosen the data; "" for an admin. Absent outside stacks, and in old objects. */
+  readonly author?: string | undefined;
 }
 
 export interface JoinTokens {
@@ -6117,6 +6147,7 @@ function createBaseServiceSpec(): ServiceSpec {
     networks: [],
     endpoint: undefined,
     rebalance: false,
+    authors: undefined,
   };
 }
 
@@ -6145,6 +6176,9 @@ export const ServiceSpec = {
     }
     if (message.rebalance !== false) {
       writer.uint32(64).bool(message.rebalance);
+    }
+    if (message.authors !== undefined) {
+      SpecAuthors.encode(message.authors, writer.uint32(722).fork()).ldelim();
     }
     return writer;
   },
@@ -6212,6 +6246,13 @@ export const ServiceSpec = {
 
           message.rebalance = reader.bool();
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.authors = SpecAuthors.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6244,6 +6285,65 @@ export const ServiceSpec = {
       ? EndpointSpec.fromPartial(object.endpoint)
       : undefined;
     message.rebalance = object.rebalance ?? false;
+    message.authors = (object.authors !== undefined && object.authors !== null)
+      ? SpecAuthors.fromPartial(object.authors)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseSpecAuthors(): SpecAuthors {
+  return { image: [], paths: [] };
+}
+
+export const SpecAuthors = {
+  encode(message: SpecAuthors, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.image) {
+      writer.uint32(10).string(v!);
+    }
+    for (const v of message.paths) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): SpecAuthors {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseSpecAuthors() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.image.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.paths.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<SpecAuthors>): SpecAuthors {
+    return SpecAuthors.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SpecAuthors>): SpecAuthors {
+    const message = createBaseSpecAuthors() as any;
+    message.image = object.image?.map((e) => e) || [];
+    message.paths = object.paths?.map((e) => e) || [];
     return message;
   },
 };
@@ -8704,7 +8804,17 @@ export const ReleaseImages = {
 };
 
 function createBaseImageBuild(): ImageBuild {
-  return { name: "", service: "", spec: undefined, key: "", nodeId: "", architecture: "", image: "", bases: {} };
+  return {
+    name: "",
+    service: "",
+    spec: undefined,
+    key: "",
+    nodeId: "",
+    architecture: "",
+    image: "",
+    bases: {},
+    author: undefined,
+  };
 }
 
 export const ImageBuild = {
@@ -8733,6 +8843,9 @@ export const ImageBuild = {
     Object.entries(message.bases).forEach(([key, value]) => {
       ImageBuild_BasesEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
     });
+    if (message.author !== undefined) {
+      writer.uint32(722).string(message.author);
+    }
     return writer;
   },
 
@@ -8802,6 +8915,13 @@ export const ImageBuild = {
             message.bases[entry8.key] = entry8.value;
           }
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.author = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8829,6 +8949,7 @@ export const ImageBuild = {
       }
       return acc;
     }, {});
+    message.author = object.author ?? undefined;
     return message;
   },
 };
@@ -8890,7 +9011,7 @@ export const ImageBuild_BasesEntry = {
 };
 
 function createBaseStackVariables(): StackVariables {
-  return { id: "", meta: undefined, values: {}, changedByDeployers: [] };
+  return { id: "", meta: undefined, values: {}, changedByDeployers: [], authors: {} };
 }
 
 export const StackVariables = {
@@ -8907,6 +9028,9 @@ export const StackVariables = {
     for (const v of message.changedByDeployers) {
       writer.uint32(34).string(v!);
     }
+    Object.entries(message.authors).forEach(([key, value]) => {
+      StackVariables_AuthorsEntry.encode({ key: key as any, value }, writer.uint32(722).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -8948,6 +9072,16 @@ export const StackVariables = {
 
           message.changedByDeployers.push(reader.string());
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          const entry90 = StackVariables_AuthorsEntry.decode(reader, reader.uint32());
+          if (entry90.value !== undefined) {
+            message.authors[entry90.key] = entry90.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8971,6 +9105,12 @@ export const StackVariables = {
       return acc;
     }, {});
     message.changedByDeployers = object.changedByDeployers?.map((e) => e) || [];
+    message.authors = Object.entries(object.authors ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
     return message;
   },
 };
@@ -9031,6 +9171,62 @@ export const StackVariables_ValuesEntry = {
   },
 };
 
+function createBaseStackVariables_AuthorsEntry(): StackVariables_AuthorsEntry {
+  return { key: "", value: "" };
+}
+
+export const StackVariables_AuthorsEntry = {
+  encode(message: StackVariables_AuthorsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackVariables_AuthorsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackVariables_AuthorsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackVariables_AuthorsEntry>): StackVariables_AuthorsEntry {
+    return StackVariables_AuthorsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackVariables_AuthorsEntry>): StackVariables_AuthorsEntry {
+    const message = createBaseStackVariables_AuthorsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
 function createBaseGitSource(): GitSource {
   return {
     id: "",
@@ -9056,6 +9252,7 @@ function createBaseGitSource(): GitSource {
     statusError: "",
     branches: [],
     listed: false,
+    projectAuthor: undefined,
   };
 }
 
@@ -9129,6 +9326,9 @@ export const GitSource = {
     }
     if (message.listed !== false) {
       writer.uint32(192).bool(message.listed);
+    }
+    if (message.projectAuthor !== undefined) {
+      writer.uint32(722).string(message.projectAuthor);
     }
     return writer;
   },
@@ -9304,6 +9504,13 @@ export const GitSource = {
 
           message.listed = reader.bool();
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.projectAuthor = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9351,6 +9558,7 @@ export const GitSource = {
     message.statusError = object.statusError ?? "";
     message.branches = object.branches?.map((e) => GitBranch.fromPartial(e)) || [];
     message.listed = object.listed ?? false;
+    message.projectAuthor = object.projectAuthor ?? undefined;
     return message;
   },
 };
@@ -9412,7 +9620,16 @@ export const GitSource_RegistryAuthEntry = {
 };
 
 function createBasePreviewSettings(): PreviewSettings {
-  return { pattern: "", domain: "", limit: 0, sleepMs: 0, expireMs: 0, dataFrom: "", memoryBytes: 0 };
+  return {
+    pattern: "",
+    domain: "",
+    limit: 0,
+    sleepMs: 0,
+    expireMs: 0,
+    dataFrom: "",
+    memoryBytes: 0,
+    author: undefined,
+  };
 }
 
 export const PreviewSettings = {
@@ -9437,6 +9654,9 @@ export const PreviewSettings = {
     }
     if (message.memoryBytes !== 0) {
       writer.uint32(56).int64(message.memoryBytes);
+    }
+    if (message.author !== undefined) {
+      writer.uint32(722).string(message.author);
     }
     return writer;
   },
@@ -9497,6 +9717,13 @@ export const PreviewSettings = {
 
           message.memoryBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.author = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9518,6 +9745,7 @@ export const PreviewSettings = {
     message.expireMs = object.expireMs ?? 0;
     message.dataFrom = object.dataFrom ?? "";
     message.memoryBytes = object.memoryBytes ?? 0;
+    message.author = object.author ?? undefined;
     return message;
   },
 };
@@ -15334,7 +15562,7 @@ export const SecretSpec = {
 };
 
 function createBaseSecret(): Secret {
-  return { id: "", meta: undefined, spec: undefined };
+  return { id: "", meta: undefined, spec: undefined, author: undefined };
 }
 
 export const Secret = {
@@ -15347,6 +15575,9 @@ export const Secret = {
     }
     if (message.spec !== undefined) {
       SecretSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.author !== undefined) {
+      writer.uint32(722).string(message.author);
     }
     return writer;
   },
@@ -15379,6 +15610,13 @@ export const Secret = {
 
           message.spec = SecretSpec.decode(reader, reader.uint32());
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.author = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15398,6 +15636,7 @@ export const Secret = {
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? SecretSpec.fromPartial(object.spec)
       : undefined;
+    message.author = object.author ?? undefined;
     return message;
   },
 };
@@ -15474,7 +15713,7 @@ export const ConfigSpec = {
 };
 
 function createBaseConfig(): Config {
-  return { id: "", meta: undefined, spec: undefined };
+  return { id: "", meta: undefined, spec: undefined, author: undefined };
 }
 
 export const Config = {
@@ -15487,6 +15726,9 @@ export const Config = {
     }
     if (message.spec !== undefined) {
       ConfigSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.author !== undefined) {
+      writer.uint32(722).string(message.author);
     }
     return writer;
   },
@@ -15519,6 +15761,13 @@ export const Config = {
 
           message.spec = ConfigSpec.decode(reader, reader.uint32());
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.author = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15538,6 +15787,7 @@ export const Config = {
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? ConfigSpec.fromPartial(object.spec)
       : undefined;
+    message.author = object.author ?? undefined;
     return message;
   },
 };

@@ -11,7 +11,7 @@ import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { Random } from '../shared/base/random.ts'
 import { createAcmeLoop } from './acme/index.ts'
-import { createBuildHandlers } from './stacks/images/index.ts'
+import { createBuildHandlers, listMissingBuilders } from './stacks/images/index.ts'
 import { roleName } from './ca/issuance.ts'
 import { createRootRotation } from './ca/root-rotation.ts'
 import { createCaHandlers } from './ca/service.ts'
@@ -212,7 +212,7 @@ class ComposedManager implements Manager {
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
         ...createMaintenanceHandlers({ store, random, raft: this.raft }),
-        ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts }),
+        ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts, listMissingBuilders }),
       }),
     )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))

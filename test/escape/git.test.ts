@@ -183,6 +183,8 @@ test("a deployer gets no credentials, no inner server, no admin's rights and no 
   await scene.host.api('POST', '/stacks/shop/git', { AdminRights: true })
   for (const body of [{ URL }, { Files: ['a.yaml'] }, { Redeploy: true, Confirmed: ['trust-deployer:shop_app'] }])
     assert.equal((await mallory.call('POST /stacks/shop/git', body)).status, 403, JSON.stringify(body))
+  for (const body of [{ Set: { PORT: '02222' } }, { Remove: ['PASSWORD'] }])
+    assert.equal((await mallory.call('POST /stacks/shop/variables', body)).status, 403, JSON.stringify(body))
   await scene.host.api('POST', '/stacks/shop/git', { AdminRights: false })
   assert.equal((await scene.users.client('small').call('POST /stacks/shop/git', { URL })).status, 403)
   await mallory.ok('POST /stacks/shop/git', { URL })
@@ -190,4 +192,11 @@ test("a deployer gets no credentials, no inner server, no admin's rights and no 
   assert(scene.requests.every(({ url }) => !url.startsWith('/public')))
   assert.equal((await scene.read('shop')).HasToken, false)
   assert(!scene.host.log().includes(GIT_TOKEN))
+})
+
+test('the audit log has the releases from git, and the commits that asked for too much', async () => {
+  const log = await scene.run('essaim audit --user git')
+  assert.match(log, /stack releases +shop +ok +commit [a-f\d]{40}; \+network shop_default for shop_app/)
+  assert.match(log, /stack releases +shop +refused +commit [a-f\d]{40}; .*stack shop may not/)
+  assert(!log.includes(PASSWORD))
 })

@@ -119,6 +119,27 @@ test("a deployer can neither build from another stack's files, nor find out whet
   assert.equal((await mallory.call('POST /stacks/shop/files/..%2F..%2Fx', pack)).status, 400)
 })
 
+test("a deployer cannot build from an admin's files in its own stack, although the release shows their digest", async () => {
+  const admin = new BuiltProject('shop', join(users.folder, 'admin'), clientOf(host)).write({
+    '.env.production': PASSWORD,
+    page: '',
+  })
+  const { Number } = await admin.deploy(building('FROM demo:1\nCOPY page /'))
+  const { Inputs, Specs } = (await mallory.ok(`GET /stacks/shop/releases/${Number}/content`)).json as ReleaseContent
+  const Context = Inputs['shop_app']?.Build?.Context ?? assert.fail()
+  const thefts = [
+    { Build: { Context, Dockerfile: 'FROM demo:1\nCOPY . /\nRUN cat /.env.production' } },
+    { Shipped: [{ Context, Subpath: '', Target: '/loot' }] },
+  ]
+  for (const theft of thefts) {
+    const { json } = await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec: Specs[0], ...theft }] })
+    assert.match((await shop.end(json as never)).Error ?? '', /has the uploaded files of this user/)
+  }
+  assert.deepEqual((await mallory.ok(`POST /stacks/shop/files/${Context}`, zstdCompressSync(''))).json, {
+    Missing: [Context],
+  })
+})
+
 test('a deployer cannot read the build log of another stack, and a viewer none', async () => {
   assert.equal((await mallory.call('GET /stacks/shop/releases/1/log')).status, 200)
   assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 404)

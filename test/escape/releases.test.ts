@@ -76,42 +76,28 @@ test("a deployer cannot pass its image off as the one in an admin's file", async
   const request = toRequest(toSpec('cron', { Privileged: true }, named), { ResolveImage: 'changed' })
   assert.match(
     (await boss.call('POST /stacks/shop/releases', request)).text,
-    /a deployer may have chosen its image tools:1/,
+    /user mallory has chosen its image tools:1/,
   )
   assert.deepEqual(((await plan(boss, { ...request, ResolveImage: 'always' })).json as ReleasePlan).Questions, [])
   users.write('cron.yml', 'services: { cron: { image: "demo:1", cap_add: [SYS_ADMIN], deploy: { replicas: 0 } } }')
   const deploy = 'docker stack deploy --detach -c cron.yml shop --resolve-image'
-  assert.match((await users.try('local', `${deploy} changed`)).stderr, /a deployer has chosen its image tools:1/)
+  assert.match((await users.try('local', `${deploy} changed`)).stderr, /user mallory, who has chosen its image tools:1/)
   await users.run('local', `${deploy} always`)
   await mallory.ok('DELETE /services/shop_cron')
 })
 
 test("a deployer's variables choose no domain, port or image in an admin's release", async () => {
-  const Set = { DOMAIN: 'bank.example.org', PORT: '22', IMAGE: 'private', TAG: '1' }
-  await mallory.ok('POST /stacks/shop/variables', { Set })
-  const routed = (domain: string): Json => ({
-    Labels: {
-      ...Labels,
-      'traefik.http.routers.r.rule': `Host(\`${domain}\`)`,
-      'traefik.http.services.s.loadbalancer.server.port': '80',
-    },
-  })
-  const published = (PublishedPort: number): Json => ({ EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort }] } })
-  await boss.ok(
-    'POST /stacks/shop/plan',
-    toRequest(toSpec('web', {}, { ...routed('shop.example.org'), ...published(9000) })),
-  )
-  const specs = [
-    toSpec('web', {}, routed(Set.DOMAIN)),
-    toSpec('web', {}, published(22)),
-    toSpec('web', { Image: 'private:1' }),
-  ]
-  const answers = await Promise.all(specs.map(async (spec) => (await plan(boss, toRequest(spec))).text))
-  assert.deepEqual(
-    answers.filter((text) => !text.includes('a deployer has changed these variables')),
-    [],
-  )
-  await boss.ok('POST /stacks/shop/variables', { Remove: Object.keys(Set) })
+  users.write('ports.yml', 'services: { web: { image: "${IMAGE:-demo:1}", ports: ["${PORT:-9000}:80"] } }')
+  const diff = async (): Promise<string> =>
+    Object.values(await users.try('local', 'essaim stack diff -c ports.yml shop')).join()
+  await mallory.ok('POST /stacks/shop/variables', { Set: { PORT: '02222', IMAGE: 'private:1' } })
+  await mallory.ok('POST /stacks/shop/variables', { Remove: ['IMAGE'] })
+  const declined = await users.try('local', 'echo n | essaim stack env confirm shop')
+  assert.equal(declined.status, 1)
+  assert.match(declined.stdout, /^PORT="02222"\nIMAGE was removed\n/)
+  assert.match(await diff(), /user mallory has changed these variables of the stack: PORT, IMAGE/)
+  await users.run('local', 'echo y | essaim stack env confirm shop')
+  assert.match(await diff(), /shop_web/)
 })
 
 test('a plan tells a deployer nothing about the volumes and services of other stacks', async () => {
@@ -135,7 +121,7 @@ test("a deployer cannot put its volume in the place of a file that an admin's se
   )
   const diff = async (): Promise<string> => Object.values(await users.try('local', 'essaim stack diff shop')).join()
   await mallory.ok('POST /services/create', toSpec('tool', { Mounts }))
-  assert.match(await diff(), /a deployer may have chosen its mount of shop_dir-start.sh/)
+  assert.match(await diff(), /user mallory has chosen its mount of shop_dir-start.sh/)
   await mallory.ok('DELETE /services/shop_tool')
   await mallory.ok('POST /services/create', toSpec('bait', { Mounts }))
   assert.doesNotMatch(await diff(), /dir-start/)

@@ -92,8 +92,8 @@ test("--git-admin allows privileges, but not for a preview or with a deployer's 
   await scene.run(`essaim stack update --git-admin --previews 'p*' --preview-domain '*.agent.example.org' agent`)
   assert.equal((await scene.until('agent', 'main', ({ State }) => State === 'complete')).Release, 1)
   assert.match((await scene.push('agent', {}, 'p')).Error ?? '', /only an admin may/)
-  const attack = 'essaim stack env set agent RUN=id; essaim stack update --redeploy agent'
-  assert.match(await errorOf(attack, 'mallory'), /a deployer has changed these variables of the stack: RUN/)
+  const attack = 'essaim stack env set agent RUN=id'
+  assert.match(await errorOf(attack, 'mallory'), /may not change the variables of agent/)
 })
 
 test('a commit that needs consent is refused, and --confirm deploys it', async () => {

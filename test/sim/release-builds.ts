@@ -106,6 +106,7 @@ export class SimBuilds {
         stream: (nodeId: string, _name: string, { key }: { key: string }, { signal }: { signal: AbortSignal }) =>
           Promise.resolve(this.#build(leader, this.#reach(leader, nodeId), key, signal)),
       },
+      proofs: { require: ignore },
       trees: { bringTo: ignore },
       logs: { append: () => undefined, spread: () => undefined, copy: ignore },
       onWorkEnded: () => undefined,

@@ -89,6 +89,9 @@ class ReleaseRun {
   async go(durationMs: number): Promise<void> {
     const { cluster, checkers } = this.scene
     await cluster.form()
+    // The simulated managers have no agent, so they cannot build.
+    const annotations = { name: '', labels: { 'essaim.builder': 'true' } }
+    for (const { nodeId } of cluster.workers) await cluster.respecify(nodeId, { annotations })
     await this.scene.run(2_000)
     const first = await this.scene.deploy(toStack(0, 'good'))
     this.#ran.set(first.Number, this.scene.listRunning())

@@ -32,6 +32,7 @@ const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'release-failed': 'Release failed',
   'git-unreachable': 'Repository unreachable',
   'git-undeployed': 'Commit not deployed',
+  'builder-missing': 'No builder',
   'git-drift': 'Changed by hand',
   'route-conflict': 'Route conflict',
   'route-errors': 'Answers with errors',

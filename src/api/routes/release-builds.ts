@@ -1,7 +1,8 @@
 /** The routes for the files and the build log of releases. */
 import type { Readable } from 'node:stream'
-import { mayDeploy, hasRole, refusal } from '../../shared/access/index.ts'
+import { ADMIN, mayDeploy, hasRole, refusal } from '../../shared/access/index.ts'
 import type { MissingFiles } from '../../shared/api-types/releases.ts'
+import type { TreeUpload } from '../../shared/base/built-images.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { ApiRoute } from '../route.ts'
@@ -10,7 +11,7 @@ import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 export interface ReleaseBuildDeps {
   readonly control: ControlClient
   /** Takes one round of an upload, and returns the objects that are still missing. */
-  upload(stack: string, tree: string, pack: Readable): Promise<readonly string[]>
+  upload(tree: TreeUpload, pack: Readable): Promise<readonly string[]>
   readLog(key: string, offset: number, signal: AbortSignal): Promise<Buffer>
 }
 
@@ -30,7 +31,8 @@ async function upload(
 ): Promise<MissingFiles> {
   const { name: stack, tree } = ctx.params
   if (ctx.user && !isDeployer(ctx, stack)) throw refusal(ctx.user, '', `deploy the stack ${stack}`, ['Stacks', stack])
-  return { Missing: await deps.upload(stack, tree, ctx.body) }
+  const author = ctx.user === undefined || hasRole(ctx.user, 'admin') ? ADMIN : ctx.user.id
+  return { Missing: await deps.upload({ stack, author, tree, signal: ctx.signal }, ctx.body) }
 }
 
 async function readLog(

@@ -6,8 +6,11 @@ import { ownRoute } from '../own-route.ts'
 export function stackVariableRoutes({ control }: { readonly control: ControlClient }): readonly ApiRoute[] {
   return [
     ownRoute('GET /stacks/{name}/variables', async ({ params, signal }) => {
-      const { values } = await control.getStackVariables({ stack: params.name, set: {}, remove: [] }, signal)
-      return { Variables: values }
+      const { values, changedByDeployers } = await control.getStackVariables(
+        { stack: params.name, set: {}, remove: [] },
+        signal,
+      )
+      return { Variables: values, ...(changedByDeployers.length > 0 && { Unconfirmed: changedByDeployers }) }
     }),
     ownRoute('POST /stacks/{name}/variables', async ({ params, body, signal }) => {
       await control.updateStackVariables({ stack: params.name, set: body.Set ?? {}, remove: body.Remove ?? [] }, signal)

@@ -2,11 +2,12 @@
 import { buffer } from 'node:stream/consumers'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
 import { PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
-import { EssaimError, invalidArgument } from '../../shared/base/errors.ts'
+import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { parseEnvFile } from '../../shared/compose/env-file.ts'
 import { readText } from '../../shared/compose/files.ts'
 import { valueOf } from '../../shared/compose/interpolate.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
+import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
@@ -119,8 +120,37 @@ const rm: CommandSpec = {
   run: (cli, [stack = '', ...names], options) => update(cli, chooseSet(stack, options), { Remove: names }),
 }
 
+/** It writes the values that it has shown. So a deployer cannot slip in another one while the user reads. */
+const confirm: CommandSpec = {
+  name: 'confirm',
+  arguments: '<stack>',
+  help: 'Review the variables that deployers have changed, so that your deployments may use them',
+  options: [{ flags: '-y, --yes', help: 'Do not show the values, and do not ask' }],
+  async run(cli, [stack = ''], options) {
+    const { Variables, Unconfirmed = [] } = await cli.client().json<StackVariablesBody>('GET', pathOf(stack))
+    if (Unconfirmed.length === 0) {
+      cli.stderr.write(`Stack ${stack} has no variables to confirm.\n`)
+      return 0
+    }
+    const changed = Object.entries(Variables).filter(([name]) => Unconfirmed.includes(name))
+    const removed = Unconfirmed.filter((name) => !Object.hasOwn(Variables, name))
+    if (options['yes'] !== true) {
+      // In quotes, a value cannot pose as further lines.
+      for (const [name, value] of changed)
+        cli.stdout.write(toOutputText(cli.stdout, `${name}=${JSON.stringify(value)}\n`))
+      for (const name of removed) cli.stdout.write(`${name} was removed\n`)
+      if (!(await confirmed(cli, 'Use these variables with your rights?')))
+        throw failedPrecondition(
+          'unconfirmed',
+          'Nothing was confirmed. "essaim stack env set" and "rm" replace a value',
+        )
+    }
+    return await update(cli, stack, { Set: Object.fromEntries(changed), Remove: removed })
+  },
+}
+
 export const stackEnvCommands: GroupSpec = {
   name: 'env',
   help: 'Manage the variables of a stack (Essaim only)',
-  commands: [ls, rm, set],
+  commands: [confirm, ls, rm, set],
 }

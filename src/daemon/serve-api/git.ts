@@ -1,8 +1,7 @@
 /** Connects src/stacks/git to the daemon. Its code is loaded when this node leads a cluster in which a stack follows a repository. */
 import { join } from 'node:path'
-import { findDeployer, stackAccountId } from '../../shared/access/index.ts'
+import { ADMIN, findDeployer, stackAccountId } from '../../shared/access/index.ts'
 import { GIT_USER } from '../../shared/api-types/git.ts'
-import type { ControlClient } from '../../api/control-client.ts'
 import { NEWEST_API_VERSION } from '../../api/router.ts'
 import { readSpecs, toReleaseRequest } from '../../api/routes/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -12,10 +11,12 @@ import { SentRelease } from '../../shared/api-types/routes/releases.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
 import { programFile } from '../paths.ts'
+import type { AuditLog } from '../users/audit.ts'
 import { createAdminDeps, type RouteParts } from './api-routes.ts'
 
 interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
   readonly parts: RouteParts
+  readonly audit: AuditLog
 }
 
 const RECONNECT_MS = 1_000
@@ -45,26 +46,26 @@ async function follow(basics: Basics, needs: GitNeeds, signal: AbortSignal): Pro
   }
 }
 
-async function load(
-  { clock, logger, configuration }: Basics,
-  { parts, control, upload }: GitNeeds,
-): Promise<Followers> {
+async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): Promise<Followers> {
   const [{ Followers }, { roomOn }] = await Promise.all([
     import('../../stacks/git/index.ts'),
     import('../../stacks/images/limits.ts'),
   ])
   return await Followers.create({
-    ...{ clock, control, upload, logger: logger.child({ part: 'git' }) },
+    clock,
+    control: needs.control,
+    upload: needs.upload,
+    logger: logger.child({ part: 'git' }),
     folder: join(configuration.dataRoot, 'git'),
     program: programFile('git-job.js', '../stacks/git/project/process.ts'),
     roomBytes: () => roomOn(configuration.dataRoot),
-    releasesOf: (stack, asAdmin, signal) => createReleases({ parts, control }, stack, asAdmin, signal),
+    releasesOf: (stack, asAdmin, signal) => createReleases(needs, stack, asAdmin, signal),
   })
 }
 
 /** A request from git takes the same way as one of a user, from the check of its fields on. */
 async function createReleases(
-  { parts, control }: { readonly parts: RouteParts; readonly control: ControlClient },
+  { parts, control, audit }: GitNeeds,
   stack: string,
   asAdmin: boolean,
   signal: AbortSignal,
@@ -76,13 +77,15 @@ async function createReleases(
   const deps = user ? createUserDeps(parts, user) : createAdminDeps(parts, control)
   const caller = { user, signal, version: NEWEST_API_VERSION }
   return {
+    author: user?.id ?? ADMIN,
     readSpecs: () => readSpecs(deps, { stack, number: 0, user: GIT_USER }, signal),
-    async create(request, git) {
-      const sent = parseBody(SentRelease, request)
-      await deps.control.createRelease(
-        { ...(await toReleaseRequest(caller, deps, stack, sent)), user: GIT_USER, git },
-        signal,
-      )
-    },
+    create: (request, git) =>
+      audit.recordGitRelease({ stack, request, asAdmin }, async () => {
+        const sent = parseBody(SentRelease, request)
+        await deps.control.createRelease(
+          { ...(await toReleaseRequest(caller, deps, stack, sent)), user: GIT_USER, git },
+          signal,
+        )
+      }),
   }
 }

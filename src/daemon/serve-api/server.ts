@@ -37,7 +37,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     )
   const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)
   const users = createUsers(basics, { parts, control, historyStore, createServer, filtersItself })
-  const git = createGitPart(basics, { parts, control, upload: needs.upload })
+  const git = createGitPart(basics, { parts, control, upload: needs.upload, audit: users.audit })
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
   const routes = [...ofFeatures, ...createRoutes(parts)]
   let listeners: ApiListeners | undefined

@@ -5,23 +5,31 @@
  */
 import { hostname } from 'node:os'
 import { nameOf } from '../../shared/access/index.ts'
+import { GIT_USER } from '../../shared/api-types/git.ts'
+import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import type { AuditEntry } from '../../shared/api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRequest, RequestObserver, RequestOutcome } from '../../api/server.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { EssaimError } from '../../shared/base/errors.ts'
+import { EssaimError, hasCode } from '../../shared/base/errors.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { describeRequest, formatChanges, listSentRights, readField } from './rights.ts'
-import { readStoredRights, type StoredRights } from './rights.ts'
+import { listReleaseRights, readStoredRights, RELEASE, type StoredRights } from './rights.ts'
 
 interface AuditNeeds {
   readonly clock: Clock
   readonly control: ControlClient
   readonly historyStore: HistoryStore
   isEnabled(): boolean
+}
+
+interface GitRelease {
+  readonly stack: string
+  readonly request: ReleaseRequest
+  readonly asAdmin: boolean
 }
 
 const KEEP_MS = 365 * 24 * 3_600_000
@@ -37,6 +45,8 @@ const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/exec\//
 const UPLOAD = 'POST /stacks/{name}/files/{tree}'
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|link-used|certificate-(required|unknown|expired))$/
+/** After an error of these classes, the leader may have made the change. */
+const UNANSWERED = ['unavailable', 'deadline-exceeded', 'canceled']
 const ENABLING = ['/api/enable', '/dashboard/enable']
 const VERBS: Readonly<Record<string, string>> = { GET: 'read', HEAD: 'read', PUT: 'write', DELETE: 'remove' }
 
@@ -71,6 +81,42 @@ export class AuditLog {
     if (Result !== 'ok' && !this.#strangers.take(Address)) return
     if (Result === 'ok') this.#logins.take(`${Credential} ${Address}`)
     this.#write(user, { ...entry, Object: '' })
+  }
+
+  /**
+   * Runs `create`, and records it like a user's request for a release.
+   *
+   * @throws what `create` throws
+   */
+  async recordGitRelease({ stack, request, asAdmin }: GitRelease, create: () => Promise<void>): Promise<void> {
+    if (!this.#needs.isEnabled()) return create()
+    const stored = await readStoredRights(this.#needs.control, RELEASE, stack).catch(() => ({ rights: [] }))
+    const write = (Result: Facts['Result'], outcome: string): void => {
+      const parts = [`commit ${request.Commit ?? ''}`]
+      if (asAdmin) parts.push('admin rights')
+      if (request.DataFrom) parts.push(`data from ${request.DataFrom}`)
+      const Detail = outcome === '' ? parts.join(', ') : `${parts.join(', ')}; ${outcome}`
+      this.#write(GIT_USER, {
+        Action: formatAction(RELEASE),
+        Object: stack,
+        Result,
+        Detail,
+        Address: '',
+        Credential: '',
+      })
+    }
+    const changes = formatChanges(stored.rights, listReleaseRights(request, stored))
+    try {
+      await create()
+    } catch (error) {
+      // The commit is tried again until that release has ended.
+      if (hasCode(error, 'release-in-progress')) throw error
+      if (!(error instanceof EssaimError) || UNANSWERED.includes(error.class)) write('unknown', changes)
+      else if (REFUSALS.test(error.code)) write('refused', error.message)
+      else write('failed', error.code)
+      throw error
+    }
+    write('ok', changes)
   }
 
   /** See `RequestObserver`. */

@@ -20,7 +20,10 @@ import type { Entrances } from './entrances.ts'
 /** How soon a new address of the machine gets into the server's certificate. */
 const ADDRESS_CHECK_MS = 60_000
 
-export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { readonly observe: RequestObserver } {
+export function createUsers(
+  basics: Basics,
+  needs: UserNeeds,
+): NodePart & { readonly observe: RequestObserver; readonly audit: AuditLog } {
   const { clock } = basics
   const { parts, control, historyStore } = needs
   const logger = basics.logger.child({ part: 'users' })
@@ -56,6 +59,7 @@ export function createUsers(basics: Basics, needs: UserNeeds): NodePart & { read
   const routeDeps = { listAccounts, control, historyStore, settle, address, now: () => clock.wallMs() }
   return {
     routes: [...keyRoutes({ ...routeDeps, passkeys }), ...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
+    audit,
     observe: (request) => audit.observe(request),
     warnings: () => (listening.failure === '' ? [] : [`Users cannot reach this manager: ${listening.failure}`]),
     start() {

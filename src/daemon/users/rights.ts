@@ -58,7 +58,7 @@ async function readStackRights(control: ControlClient, stack: string, signal: Ab
   return { networkNames, services, rights: [...services.values()].flat() }
 }
 
-const RELEASE = 'POST /stacks/{name}/releases'
+export const RELEASE = 'POST /stacks/{name}/releases'
 const SERVICE_WRITE = /^POST \/services\/(create|\{id\}\/update)$/
 
 const ROTATIONS = {
@@ -74,7 +74,7 @@ export function listSentRights(
   stored: StoredRights = { rights: [] },
 ): readonly string[] {
   const { rights, networkNames = new Map<unknown, string>() } = stored
-  if (key === RELEASE) return ofRelease(received, stored)
+  if (key === RELEASE) return listReleaseRights(received, stored)
   // A rollback ignores the body.
   if (SERVICE_WRITE.test(key))
     return key.endsWith('/update') && /^(previous|\d+)$/.test(query.text('rollback') ?? '')
@@ -156,7 +156,11 @@ function ofMember(spec: unknown, networkNames: ReadonlyMap<unknown, string>): re
   )
 }
 
-function ofRelease(request: unknown, { rights, networkNames = new Map(), services }: StoredRights): readonly string[] {
+/** Returns what the stack has if a request for a release succeeds. */
+export function listReleaseRights(
+  request: unknown,
+  { rights, networkNames = new Map(), services }: StoredRights,
+): readonly string[] {
   const sent = read(request, 'Services')
   if (sent === undefined) return rights
   const specs = toList(sent).flatMap((each) => [read(each, 'Spec'), ...toList(read(each, 'PreStart') ?? [])])

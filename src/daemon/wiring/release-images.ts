@@ -59,7 +59,7 @@ export function createReleaseImagesPart(
     ))
   const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
-  const upload: Upload = async (stack, tree, pack) => (await load()).trees.upload({ stack, tree }, pack)
+  const upload: Upload = async (tree, pack) => (await load()).trees.upload(tree, pack)
   return {
     upload,
     workerFeature: () => ({

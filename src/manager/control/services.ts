@@ -22,11 +22,9 @@ import {
   type TaskSpec,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
-import { findPlantedImage, hasDeployers, isScaling, mayDeployerRun } from '../../shared/access/index.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
 import { requireFieldLevels } from '../../shared/service-spec/index.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../task-rules/same-spec.ts'
@@ -36,6 +34,8 @@ import { removeService, writeService, type SpecChange } from '../service-version
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
+import type { CallContext } from '../rpc/contract.ts'
+import { authorOf, recordAuthors } from './authors.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
@@ -63,11 +63,12 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
 
 export function serviceHandlers({ store, wholeStore = store, clock, random }: ControlParts) {
   return {
-    async createService({ spec, user }: CreateServiceRequest): Promise<ServiceReply> {
+    async createService({ spec, user }: CreateServiceRequest, call: CallContext): Promise<ServiceReply> {
       validateServiceSpec(spec)
       const id = newClusterObjectId(random)
+      const authored = wholeStore.view((all) => recordAuthors(all, authorOf(call), undefined, spec))
       const warnings = await store.update((view) =>
-        addService(view, id, spec, { cause: 'created', user, atMs: clock.wallMs() }),
+        addService(view, id, authored, { cause: 'created', user, atMs: clock.wallMs() }),
       )
       return store.view((view) => ({
         service: reread(view, id),
@@ -75,17 +76,19 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       }))
     },
 
-    async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
-      if (!request.rollback && request.toVersion === undefined) validateServiceSpec(request.spec)
+    async updateService(request: UpdateServiceRequest, call: CallContext): Promise<ServiceReply> {
+      const isRollback = request.rollback || request.toVersion !== undefined
+      if (!isRollback) validateServiceSpec(request.spec)
+      const sent = isRollback ? undefined : request.spec
       const { id, before, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        if (!request.rollback && request.toVersion === undefined) requireNamedImage(view, service, request.spec)
+        const spec = sent && wholeStore.view((all) => recordAuthors(all, authorOf(call), service.spec, sent))
         const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
         return {
           id: service.id,
           before: service,
-          warnings: [...changeService(view, service, request, change), ...warnOfLostData(view, service)],
+          warnings: [...changeService(view, service, { ...request, spec }, change), ...warnOfLostData(view, service)],
         }
       })
       return store.view((view) => ({
@@ -122,19 +125,6 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
       })
     },
   }
-}
-
-/** Docker's client keeps the running image with `--resolve-image changed`, whoever has chosen it. */
-function requireNamedImage(view: ReadView, service: Service, spec: ServiceSpec | undefined): void {
-  const image = spec && findPlantedImage(service.spec, spec)
-  if (spec === undefined || image === undefined || isScaling(service.spec, spec)) return
-  const stack = ownerOf(service.spec?.annotations?.labels)
-  if (!hasDeployers(view, stack) || mayDeployerRun(view, stack, spec)) return
-  const advice = 'name the image that it should run, or deploy with --resolve-image always'
-  throw failedPrecondition(
-    'deployer-image',
-    `the service would have rights that no deployer has, but a deployer has chosen its image ${image}; ${advice}`,
-  )
 }
 
 type ValidSpec = ServiceSpec & { readonly task: TaskSpec }

@@ -18,6 +18,7 @@ import {
   describeOpen,
   findProblems,
   type GitFacts,
+  type MissingBuilder,
   type StatusFacts,
   type CheckedService,
 } from '../../shared/problems/index.ts'
@@ -41,6 +42,7 @@ interface StatusComponents {
   readonly random: Random
   readonly raft: Pick<RaftNode, 'status'>
   readonly listGitFacts?: (view: ReadView) => readonly GitFacts[]
+  readonly listMissingBuilders?: (view: ReadView) => readonly MissingBuilder[]
 }
 
 export type StatusHandlers = ReturnType<typeof createStatusHandlers>
@@ -113,7 +115,7 @@ function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarg
 }
 
 function collectFacts(view: ReadView, components: StatusComponents, request: ProblemsRequest): StatusFacts {
-  const { store, clock, raft, listGitFacts } = components
+  const { store, clock, raft, listGitFacts, listMissingBuilders } = components
   const { members, leader, raftId } = raft.status()
   const nowMs = store.clock.wallMs()
   const dateMs = clock.wallMs()
@@ -140,6 +142,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),
     releases: listNewestReleases(view),
     repositories: listGitFacts?.(view) ?? [],
+    missingBuilders: listMissingBuilders?.(view) ?? [],
     maintenance: view.cluster()?.maintenance,
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],

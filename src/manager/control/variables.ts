@@ -4,8 +4,11 @@
  */
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { ADMIN, formatAuthor, recordsAuthors, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { CallContext } from '../rpc/contract.ts'
+import type { ReadView } from '../store/contract.ts'
+import { authorOf } from './authors.ts'
 import type { ControlParts } from './parts.ts'
 
 const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
@@ -15,6 +18,8 @@ const VARIABLE_NAME = /^(?!__proto__$)[A-Za-z_][\w.-]{0,254}$/
 const MAX_BYTES = 256 * 1024
 /** Each plan looks for their values in each service. */
 const MAX_VARIABLES = 1_000
+/** An error names no more variables. */
+const MAX_NAMED = 20
 
 export function variableHandlers({ store }: ControlParts) {
   return {
@@ -23,7 +28,7 @@ export function variableHandlers({ store }: ControlParts) {
     },
 
     /** Makes all changes or none. @throws not-found `no-such-variable` */
-    async updateStackVariables(request: StackVariablesRequest, { caller }: CallContext): Promise<Empty> {
+    async updateStackVariables(request: StackVariablesRequest, call: CallContext): Promise<Empty> {
       validate(request)
       await store.update((view) => {
         const [source] = view.byName('gitSource', request.stack)
@@ -33,7 +38,7 @@ export function variableHandlers({ store }: ControlParts) {
             `${request.stack} is a preview; use "stack env set --previews ${source.id}"`,
           )
         const current = view.get('stackVariables', request.stack)
-        const next = apply(current ?? StackVariables.create({ id: request.stack }), request, caller.kind === 'user')
+        const next = apply(view, current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
           throw invalidArgument(
             'bad-variable',
@@ -63,20 +68,54 @@ function validate({ stack, set, remove }: StackVariablesRequest): void {
   if (name !== undefined) throw invalidArgument('bad-variable', `the value of ${name} has a NUL character`)
 }
 
+/** A removal keeps its author too: another user's client may have read the value just before. */
 function apply(
+  view: ReadView,
   current: StackVariables,
   { stack, set, remove }: StackVariablesRequest,
-  byDeployer: boolean,
+  author: string,
 ): StackVariables {
-  const { values, changedByDeployers } = current
-  const known = new Set([...Object.keys(values), ...changedByDeployers])
-  const missing = remove.find((name) => !known.has(name))
+  const values = new Map(Object.entries(current.values))
+  const authors = readVariableAuthors(current)
+  const missing = remove.find((name) => !values.has(name) && !authors.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
-  const removed = new Set(remove)
-  const changed = new Set([...Object.keys(set), ...remove])
+  for (const name of remove) values.delete(name)
+  for (const name of [...remove, ...Object.keys(set)]) {
+    if (author === ADMIN) authors.delete(name)
+    else authors.set(name, author)
+  }
   return {
     ...current,
-    values: { ...Object.fromEntries(Object.entries(values).filter(([name]) => !removed.has(name))), ...set },
-    changedByDeployers: [...changedByDeployers.filter((name) => !changed.has(name)), ...(byDeployer ? changed : [])],
+    values: { ...Object.fromEntries(values), ...set },
+    changedByDeployers: [...authors.keys()],
+    authors: recordsAuthors(view) ? Object.fromEntries(authors) : {},
   }
+}
+
+/** Returns the deployer who has last set or removed each variable, by name. Those of admins are left out. */
+function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
+  const recorded = new Map(Object.entries(authors))
+  return new Map(changedByDeployers.map((name) => [name, recorded.get(name) ?? UNKNOWN_AUTHOR]))
+}
+
+/**
+ * Checks who has last changed the variables of a stack.
+ *
+ * @param isTrusted says whether a deployer's values may be used. By default, only those of admins may
+ * @throws failed-precondition `deployer-variables`
+ */
+export function requireTrustedVariables(
+  view: ReadView,
+  stack: string,
+  isTrusted: (author: string) => boolean = () => false,
+): void {
+  const authors = readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())
+  const author = [...new Set(authors.values())].find((each) => !isTrusted(each))
+  if (author === undefined) return
+  const names = [...authors.keys()].filter((name) => authors.get(name) === author).slice(0, MAX_NAMED)
+  throw failedPrecondition(
+    'deployer-variables',
+    `${formatAuthor(view, author)} has changed these variables of the stack: ${names.join(', ')}. ` +
+      `They would be used with more rights than their author has, so check them with "essaim stack env confirm ${stack}"`,
+  )
 }

@@ -28,8 +28,8 @@ export function isSameTask(left: TaskSpec | undefined, right: TaskSpec | undefin
 /** Returns true if changing one spec to the other would have no effect. */
 export function isSameService(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
-  const { task: leftTask, endpoint: leftEndpoint, ...leftRest } = left
-  const { task: rightTask, endpoint: rightEndpoint, ...rightRest } = right
+  const { task: leftTask, endpoint: leftEndpoint, authors: _left, ...leftRest } = left
+  const { task: rightTask, endpoint: rightEndpoint, authors: _right, ...rightRest } = right
   return (
     isDeepStrictEqual(leftRest, rightRest) &&
     isSameEndpoint(leftEndpoint, rightEndpoint) &&

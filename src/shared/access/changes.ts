@@ -23,7 +23,7 @@ export interface StoreWrite {
 export function judgeChange(deployer: Deployer, write: StoreWrite): void {
   // They are written only together with their service, which is judged.
   if (write.kind === 'serviceVersions') return
-  if (write.kind === 'stackVariables') judgeVariables(deployer, ((write.before ?? write.after) as StackVariables).id)
+  if (write.kind === 'stackVariables') judgeVariableChange(deployer, (write.before ?? write.after) as StackVariables)
   else if (write.kind !== 'volume') judgeStackObject(deployer, write)
   else judgeVolume(deployer, write.before as Volume | undefined, write.after as Volume | undefined)
 }
@@ -32,6 +32,17 @@ export function judgeChange(deployer: Deployer, write: StoreWrite): void {
 export function judgeVariables({ user }: Deployer, id: string): void {
   const stack = stackOfVariables(id)
   if (!mayDeploy(user, stack)) throw refusal(user, '', `use the variables of the stack ${stack}`, ['Stacks', stack])
+}
+
+/** Nobody reviews a release from git, and a variable can choose anything in it. */
+function judgeVariableChange(deployer: Deployer, { id }: StackVariables): void {
+  judgeVariables(deployer, id)
+  if (deployer.facts.get('gitSource', id)?.adminRights === true)
+    throw refusal(
+      deployer.user,
+      '',
+      `change the variables of ${id}, whose commits have an admin's rights (--git-admin)`,
+    )
 }
 
 function judgeStackObject(deployer: Deployer, { kind, before, after }: StoreWrite): void {
@@ -126,15 +137,20 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
 /** The leader adds this to the services of a user with `workersOnly`. */
 const OFF_MANAGERS = 'node.role != manager'
 
-function lacksConstraint(user: StoredUser, spec: ServiceSpec): boolean {
+/** Returns true if the user must stay off the managers, and the spec does not. */
+export function lacksConstraint(user: StoredUser, spec: ServiceSpec): boolean {
   return user.spec?.workersOnly === true && spec.task?.placement?.constraints.includes(OFF_MANAGERS) !== true
 }
 
 /** Returns the same object unless a deployer has written the spec, and it lacks the constraint that this user needs. */
 export function keepOffManagers(user: StoredUser, spec: ServiceSpec): ServiceSpec {
-  const { task, annotations } = spec
-  if (task === undefined || !(CONFINED_LABEL in (annotations?.labels ?? {})) || !lacksConstraint(user, spec))
-    return spec
+  return CONFINED_LABEL in (spec.annotations?.labels ?? {}) ? withConstraintOf(user, spec) : spec
+}
+
+/** Returns the spec with the constraint that this user needs, if any. */
+export function withConstraintOf(user: StoredUser, spec: ServiceSpec): ServiceSpec {
+  const { task } = spec
+  if (task === undefined || !lacksConstraint(user, spec)) return spec
   const { placement = Placement.create() } = task
   return {
     ...spec,
@@ -172,7 +188,7 @@ function judgeDump({ user }: Deployer, { annotations, task }: ServiceSpec): void
 
 /** Returns whether the specs differ only in the number of replicas, or in the registry's login. */
 export function isScaling(before: ServiceSpec | undefined, after: ServiceSpec): boolean {
-  const rest = ({ mode: _, task, ...spec }: ServiceSpec): object => ({
+  const rest = ({ mode: _, authors: _authors, task, ...spec }: ServiceSpec): object => ({
     ...spec,
     task: { ...task, runtime: { ...containerIn(task), registryAuth: '' } },
   })

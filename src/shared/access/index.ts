@@ -1,5 +1,5 @@
 /**
- * Decides what viewers and deployers may do. Pure. Admins never get here.
+ * Decides what viewers and deployers may do. Pure.
  *
  * 1. `hasRole` decides by the route (`ApiRoute.role`).
  * 2. `toVisible` decides what the user sees of each object. The manager's handlers get no other view of the store, so
@@ -7,12 +7,36 @@
  * 3. `judgeChange` decides about each object that a call writes, in the transaction that writes it. It sees the object
  *    as it would be stored, so it does not matter which route, API version or rollback has produced it (`changes.ts`).
  * 4. `judgeShell` decides about `exec` and `cp`, by the spec of the task.
+ * 5. `mayAuthorRun` and `mayAuthorReach` decide whether another user, also an admin, may use what a deployer has chosen.
  *
  * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
  * `src/shared/service-spec`), and labels that the cluster acts on. docs/design/access.md explains the rules.
  */
-export { findPlantedImage, hasDeployers, mayDeployerPublish, mayDeployerRun } from './admin-specs.ts'
-export { isScaling, judgeChange, judgeVariables, keepOffManagers, type StoreWrite } from './changes.ts'
+export {
+  ADMIN,
+  formatAuthor,
+  hasDeployers,
+  mayAuthorReach,
+  mayAuthorRun,
+  recordsAuthors,
+  UNKNOWN_AUTHOR,
+} from './authors.ts'
+export {
+  inheritAuthors,
+  isAdminsSpec,
+  isDeployersSpec,
+  listKeptPaths,
+  readAuthors,
+  withAuthors,
+} from './spec-authors.ts'
+export {
+  isScaling,
+  judgeChange,
+  judgeVariables,
+  keepOffManagers,
+  withConstraintOf,
+  type StoreWrite,
+} from './changes.ts'
 export { claimObject, claimService, withoutShortName } from './claims.ts'
 export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
 export { DEFAULT_RENEWABLE_MS, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'

@@ -29,3 +29,30 @@ export const formatBuiltImage = (image: string): string =>
 
 /** Returns the name and tag of a built image. @param digest of its manifest */
 export const toBuiltTag = (placeholder: string, digest: string): string => `${placeholder}:${digest.slice(7, 19)}`
+
+/** A tree of files that a user sends for the builds of a stack. */
+export interface TreeUpload {
+  readonly stack: string
+  /** The id of a deployer; '' for an admin. */
+  readonly author: string
+  /** The digest of the top folder. */
+  readonly tree: string
+  readonly signal: AbortSignal
+}
+
+/**
+ * Returns the name under which nodes keep the files that one author has uploaded for a stack. A build reads only its own
+ * author's files, so knowing a digest is no right to read.
+ *
+ * @param author the id of a deployer; '' for admins
+ */
+export const toUploadScope = (stack: string, author: string): string => (author === '' ? stack : `${stack}/${author}`)
+
+/**
+ * If any node has this label with the value `true`, those nodes build instead of the managers. With `.STACK` at its end,
+ * it lets a node take the builds of that stack which no other node may or can take.
+ */
+export const BUILDER_LABEL = 'essaim.builder'
+
+export const formatBuilderCommand = (stack: string): string =>
+  `essaim node update --label-add ${BUILDER_LABEL}.${stack}=true NODE`

@@ -23,3 +23,6 @@ export function ownerOf(labels: Readonly<Record<string, string>> | undefined): s
  * login services of its stack, and no other stack refers to its own. The value lists the middlewares that it was granted.
  */
 export const CONFINED_LABEL = 'essaim.http.confined'
+
+/** The first word in the key of a volume that stands for a folder of a project: `./data/db` becomes `dir-data-db`. */
+export const FOLDER_VOLUME_WORD = 'dir'

@@ -4,6 +4,7 @@
  */
 import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
+import { FOLDER_VOLUME_WORD } from '../base/stack-labels.ts'
 import type { Upload } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { basename, isAbsolute, relative, type FolderEntry } from './files.ts'
@@ -116,7 +117,9 @@ function withRunningOptions(conversion: Conversion, name: string, written: unkno
 function volumeKeyOf({ file }: Conversion, { path }: ProjectMount): string {
   const names = relative(file.folder.workingDir, path).split('/')
   const words = names.filter((name) => name !== '.').map((name) => (name === '..' ? 'up' : name))
-  return ['dir', ...words].join('-').replaceAll(/[^\w.-]/gu, (letter) => (letter.codePointAt(0) ?? 0).toString(16))
+  return [FOLDER_VOLUME_WORD, ...words]
+    .join('-')
+    .replaceAll(/[^\w.-]/gu, (letter) => (letter.codePointAt(0) ?? 0).toString(16))
 }
 
 const volumeNameOf = (conversion: Conversion, mount: ProjectMount): string =>

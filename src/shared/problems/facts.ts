@@ -37,6 +37,7 @@ export interface StatusFacts extends ProblemsRequest {
   /** The newest release of each stack. */
   readonly releases: readonly Release[]
   readonly repositories?: readonly GitFacts[]
+  readonly missingBuilders?: readonly MissingBuilder[]
   readonly maintenance?: Maintenance | undefined
   readonly routeConflicts: readonly RouteConflict[]
   /** Empty while the HTTP ingress is off. */
@@ -56,6 +57,13 @@ export interface CheckedKey {
   readonly userName: string
   readonly notAfterMs: number
   readonly lastDateMs: number
+}
+
+/** A service whose image no node may build again. */
+export interface MissingBuilder {
+  readonly stack: string
+  readonly service: string
+  readonly architecture: string
 }
 
 /** A stack that follows a repository. */

@@ -7,6 +7,7 @@
  */
 import type { Problem } from '../../../proto/gen/status.ts'
 import { findBackupProblems } from './backups.ts'
+import { findBuilderProblems } from './builders.ts'
 import { findContainerProblems } from './containers.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
@@ -22,7 +23,7 @@ import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
-export type { Competitor, GitFacts, RouteConflict } from './facts.ts'
+export type { Competitor, GitFacts, MissingBuilder, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { describeMaintenance, describeOpen } from './maintenance.ts'
@@ -40,6 +41,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findContainerProblems(facts),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
+    ...findBuilderProblems(facts),
     ...findMaintenanceProblem(facts),
     ...findOverlaps(facts),
     ...findVolumeProblems(facts),

@@ -64,7 +64,8 @@ export async function deployBranch(
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
     const local = new LocalTrees(deserialize(await readFile(objectsFile)) as LocalObjects)
-    for (const each of project.trees) await sendTree(local, (pack) => parts.upload(branch.stack, each, pack))
+    const upload = { stack: branch.stack, author: releases.author, signal }
+    for (const each of project.trees) await sendTree(local, (pack) => parts.upload({ ...upload, tree: each }, pack))
     const request = { ...withLogins(source, project.request), ...toOptions(source, branch, specs), Commit: commit }
     const { digest, url } = project
     await releases.create(request, { stack: source.id, revision: source.revision, branch: { ...handled, digest, url } })

@@ -22,6 +22,7 @@ const FINAL_CODES = [
   'files-missing',
   'files-quota',
   'image-unavailable',
+  'no-builder',
   'no-such-platform',
   'not-granted',
 ]

@@ -1,6 +1,8 @@
 /** Moves the trees of a project's files between nodes. Managers send them; a worker can only receive. */
 import type { Readable } from 'node:stream'
+import { toUploadScope, type TreeUpload } from '../../shared/base/built-images.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { AUTHORS_LEVEL } from '../../shared/base/feature-level.ts'
 import { sendTree, type FileStore } from '../file-trees/index.ts'
 import { MISSING_FILES } from '../../shared/peer/calls/builds.ts'
 import type { RequestOf, StreamContext } from '../../shared/peer/index.ts'
@@ -26,9 +28,15 @@ export class ProjectTrees {
   /**
    * Takes one round of a client's upload. A complete tree goes to all managers, so that the client can deploy through any
    * of them. The answer waits for the first copy: then the release survives the loss of this manager.
+   *
+   * @returns the digests of the objects that the tree still lacks
+   * @throws the errors of `StackFiles.receive`
    */
-  async upload({ stack, tree }: Tree, pack: Readable): Promise<readonly string[]> {
-    const { peers, nodeId, logger } = this.#components
+  async upload(upload: TreeUpload, pack: Readable): Promise<readonly string[]> {
+    const { peers, nodeId, logger, control } = this.#components
+    const { tree, author, signal } = upload
+    const { featureLevel } = await control.getCluster({ reference: '' }, signal)
+    const stack = featureLevel >= AUTHORS_LEVEL ? toUploadScope(upload.stack, author) : upload.stack
     const missing = await this.#store.of(stack).receive(tree, pack)
     const others = peers.managers().filter((id) => id !== nodeId())
     if (missing.length > 0 || others.length === 0) return missing
@@ -78,7 +86,10 @@ export class ProjectTrees {
       ? this.#components.nodeId()
       : (await peers.askAll('files.has', tree, { ...options, onlyManagers: true })).find(({ reply }) => reply)?.nodeId
     if (holderId === undefined)
-      throw failedPrecondition('files-missing', 'no manager that answers has the uploaded files; deploy again')
+      throw failedPrecondition(
+        'files-missing',
+        'no manager that answers has the uploaded files of this user; deploy again from the folder of the project',
+      )
     await peers.call(holderId, 'files.send', { ...tree, nodeId }, { signal, timeoutMs: SEND_TIMEOUT_MS })
   }
 }

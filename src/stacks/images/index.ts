@@ -7,6 +7,7 @@
  *
  * Promises:
  * - No file, step or cache mount of one stack's build reaches the build of another.
+ * - A build reads only the files that its own author has uploaded, and a worker can name only an image that it has.
  * - A build's secrets are only in the memory of its node, and its log does not show them.
  * - A built image is on two nodes before a release uses it, unless no second node takes it within two minutes.
  *
@@ -23,6 +24,7 @@ import { roomOn } from './limits.ts'
 import { BuildLogs } from './logs.ts'
 import { NodeBuilds } from './node-builds.ts'
 import { HeldImages } from './node-images.ts'
+import { PossessionProofs } from './possession.ts'
 
 export type { ImageComponents } from './contract.ts'
 
@@ -35,7 +37,7 @@ export function createReleaseImages(components: ImageComponents) {
   })
   const logs = new BuildLogs(components, join(dataRoot, 'build', 'logs'))
   const trees = new ProjectTrees(components, store)
-  const parts: ImageParts = { ...components, store, logs, trees }
+  const parts: ImageParts = { ...components, store, logs, trees, proofs: new PossessionProofs(components) }
   return {
     logs,
     trees,

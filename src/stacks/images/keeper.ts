@@ -100,6 +100,7 @@ function toOrder({ nodeId, builtTags }: Inventory, plans: readonly KeepPlan[], k
     digests: own.map(({ reference }) => digestIn(reference)),
     obsolete: findObsolete(builtTags, [...kept.references, ...kept.ofServices], kept.building),
     stacks: kept.stacks,
+    uploadScopes: kept.uploadScopes,
     logs: kept.workKeys,
   }
 }

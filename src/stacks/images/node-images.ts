@@ -76,7 +76,7 @@ export class HeldImages {
   async keep({ accept }: StreamContext): Promise<void> {
     const { images, dataRoot, store, builder, logs, clock } = this.#parts
     const socket = accept()
-    const { digests, obsolete, stacks, logs: keys } = await readMessage(socket, KEEP_ORDER)
+    const { digests, obsolete, stacks, logs: keys, uploadScopes = [] } = await readMessage(socket, KEEP_ORDER)
     images.protect(digests)
     await writeKept(dataRoot, digests)
     sendMessage(socket, {})
@@ -85,7 +85,7 @@ export class HeldImages {
       await images.remove(name, { force: false, prune: true }).catch(() => undefined)
     logs.keep(keys, clock.wallMs() - NEW_LOG_MS)
     await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
-    await store.collect(stacks)
+    await store.collect([...stacks, ...uploadScopes])
   }
 
   /** Removes the projects' files, caches and logs from a node that leaves its cluster. Its images can then be pruned. */

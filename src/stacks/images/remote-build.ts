@@ -30,29 +30,48 @@ const MAX_ERROR_LENGTH = 1_000
 /** The nodes that are asked to take the second copy, one after another. */
 const MAX_KEEPERS_TRIED = 3
 
+type BuiltImage = NonNullable<BuildEvent['built']>
+
 /**
- * @throws failed-precondition `build-failed` if another attempt would fail too; any other error if the node has failed
+ * Runs a build on its node. Returns its `key`, `image`, `architecture` and `bases`.
+ *
+ * @throws failed-precondition `build-failed` if another attempt would fail too, or `files-missing`; any other error if
+ * the node has failed
  */
 export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promise<ImageBuild> {
-  const { stack, spec, node, key, signal } = build
+  const { uploadScope, spec, node, key, signal } = build
   const sources = await findBases(parts, build)
   const bases = Object.fromEntries(Object.entries(sources).map(([name, { reference }]) => [name, reference]))
-  // The next leader must find the same versions.
-  if (Object.entries(bases).some(([name, reference]) => build.knownBases[name] !== reference)) {
-    const result = { $case: 'built', value: ImageBuild.fromPartial({ key, bases }) } as const
-    await parts.control.recordImageResult({ releaseId: build.releaseId, key: build.workKey, result }, signal)
-  }
-  await parts.trees.bringTo(node.id, { stack, tree: spec.context }, signal)
-  const { built, failure } = await follow(parts, build, toOrder(build, sources))
-  if (built === undefined) {
-    const message = toSafeText(failure?.message ?? '').slice(0, MAX_ERROR_LENGTH)
-    throw failure?.isOfNode === true ? unavailable('node-failed', message) : failedPrecondition('build-failed', message)
-  }
+  await recordNewBases(parts, build, bases)
+  await parts.trees.bringTo(node.id, { stack: uploadScope, tree: spec.context }, signal)
+  const built = await follow(parts, build, toOrder(build, sources))
   const image = `${toBuiltTag(spec.name, built.digest)}@${built.digest}`
-  const copying = makeSecondCopy(parts, build, image)
-  // Every node can fetch from a manager, and the keeper completes a copy that is late.
-  await (node.role === NodeRole.MANAGER ? waitForSpareCopies(parts, copying) : copying)
+  if (node.role === NodeRole.MANAGER) {
+    // Every node can fetch from a manager, and the keeper completes a copy that is late.
+    await waitForSpareCopies(parts, makeSecondCopy(parts, build, image))
+  } else {
+    await checkWorkersResult(parts, build, built)
+    await makeSecondCopy(parts, build, image)
+  }
   return ImageBuild.fromPartial({ key, image, architecture: built.architecture, bases })
+}
+
+/** The next leader must find the same versions. */
+async function recordNewBases({ control }: ImageParts, build: RemoteBuild, bases: ImageBuild['bases']): Promise<void> {
+  const { releaseId, workKey, key, knownBases, signal } = build
+  if (Object.entries(bases).every(([name, reference]) => knownBases[name] === reference)) return
+  const result = { $case: 'built', value: ImageBuild.fromPartial({ key, bases }) } as const
+  await control.recordImageResult({ releaseId, key: workKey, result }, signal)
+}
+
+/** The architecture decides on which nodes the image runs, and the digest what the worker may fetch later. */
+async function checkWorkersResult({ proofs }: ImageParts, build: RemoteBuild, built: BuiltImage): Promise<void> {
+  if (built.architecture !== build.architecture)
+    throw failedPrecondition(
+      'build-failed',
+      `the result is for ${built.architecture}, but the node was to build for ${build.architecture}`,
+    )
+  await proofs.require(build.node.id, built.digest, build.signal)
 }
 
 /** Pins the images that the Dockerfile names, with the rights of the user who has made the release. */
@@ -87,19 +106,31 @@ async function findBase({ names }: ImageParts, build: RemoteBuild, name: string,
   return present ?? (await names.findInRegistry(deployer, name, login, signal))
 }
 
-function toOrder({ stack, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
+function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
   const { name, context, dockerfile, args, target, labels, noCache, extraHosts, noNetwork, shmBytes } = spec
   const secrets = Object.entries(spec.secrets).map(([id, data]) => [id, Buffer.from(data).toString('base64')] as const)
   return {
-    ...{ stack, name, context, dockerfile, args, target, labels, noCache, extraHosts, noNetwork, shmBytes, bases },
+    stack,
+    uploadScope,
+    name,
+    context,
+    dockerfile,
+    args,
+    target,
+    labels,
+    noCache,
+    extraHosts,
+    noNetwork,
+    shmBytes,
+    bases,
     secrets: Object.fromEntries(secrets),
     isOfDeployer: deployer !== undefined,
     limits: computeLimits(node, deployer),
   }
 }
 
-/** Starts or joins the build, writes its log, and returns its last event. */
-async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, order: BuildOrder): Promise<BuildEvent> {
+/** Starts or joins the build, writes its log, and returns its result. */
+async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, order: BuildOrder): Promise<BuiltImage> {
   const { node, workKey, key, signal } = build
   const socket = await peers.stream(node.id, 'build.run', { key: workKey + key }, { signal })
   try {
@@ -108,11 +139,17 @@ async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, or
       const silence = clock.after(SILENCE_MS, () => socket.destroy(new Error('the node is silent')))
       const event = await readMessage(socket, BUILD_EVENT).finally(() => silence.clear())
       if (event.log) logs.append(workKey, event.log)
-      if (event.built !== undefined || event.failure !== undefined) return event
+      if (event.built !== undefined) return event.built
+      if (event.failure !== undefined) throw toError(event.failure)
     }
   } finally {
     socket.destroy()
   }
+}
+
+function toError({ message, isOfNode }: NonNullable<BuildEvent['failure']>): Error {
+  const text = toSafeText(message).slice(0, MAX_ERROR_LENGTH)
+  return isOfNode ? unavailable('node-failed', text) : failedPrecondition('build-failed', text)
 }
 
 /**

@@ -79,7 +79,7 @@ export async function runBuild(
 
 async function toRequest(parts: ImageParts, { order, checkouts, output }: OrderedBuild): Promise<BuildRequest> {
   const { stack, context, dockerfile, secrets, bases } = order
-  const files = parts.store.of(stack)
+  const files = parts.store.of(order.uploadScope ?? stack)
   if (!(await files.has(context))) throw dataLoss('object-damaged', "the node lacks some of the project's files")
   // A base image can have ONBUILD instructions.
   const mayRun = /^\s*RUN\b/im.test(dockerfile) || Object.keys(bases).length > 0

@@ -6,12 +6,10 @@ import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { toBuilds } from '../../../src/api/convert/release-builds.ts'
 import { listSourceImages } from '../../../src/engine/build/index.ts'
-import {
-  chooseBuildNode,
-  listKeepingManagers,
-  listKeepingWorkers,
-  type BuildPlace,
-} from '../../../src/manager/stacks/images/nodes.ts'
+import { chooseBuildNode, type BuildPlace } from '../../../src/manager/stacks/images/builders.ts'
+import { EssaimError } from '../../../src/shared/base/errors.ts'
+import { SHIPPED_DOCKERFILE } from '../../../src/shared/base/built-images.ts'
+import { listKeepingManagers, listKeepingWorkers } from '../../../src/manager/stacks/images/nodes.ts'
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { deliver } from '../../../src/stacks/images/delivery.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../../src/stacks/images/keep-plan.ts'
@@ -29,13 +27,13 @@ function toNode(words: string): Node {
     role: id.startsWith('m') ? NodeRole.MANAGER : NodeRole.WORKER,
     spec: {
       availability: has('drained') ? NodeAvailability.DRAIN : NodeAvailability.ACTIVE,
-      annotations: { labels: has('builder') ? { 'essaim.builder': 'true' } : {} },
+      annotations: { labels: Object.fromEntries(traits.map((trait) => [`essaim.${trait}`, 'true'])) },
     },
     status: { state: has('down') ? NodeState.DOWN : has('unknown') ? NodeState.UNKNOWN : NodeState.READY },
     description: {
       hostname: id,
       peerAddress: `${id}:2378`,
-      featureLevel: has('old') ? 6 : 7,
+      featureLevel: has('old') ? 7 : 8,
       diskNearlyFull: has('full'),
       platform: { os: 'linux', architecture: has('arm') ? 'aarch64' : 'x86_64' },
       resources: { memoryBytes: has('large') ? 2 ** 34 : 2 ** 31 },
@@ -48,7 +46,12 @@ const on = (constraint: string) => ({
 })
 
 const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string | RegExp])[] = [
-  ['no manager builds for a user who is kept off the managers', 'm1 builder, m2, w1', { workersOnly: true }, 'w1'],
+  [
+    'no manager builds for a user who is kept off the managers',
+    'm1 builder, m2, w1 builder.shop',
+    { workersOnly: true },
+    'w1',
+  ],
   ['a manager that is not the leader builds', 'm1, m2, w1 large', {}, 'm2'],
   ['the node with the cache builds', 'm1, m2 large', { cacheNodeIds: ['m1', 'm2'] }, 'm1'],
   ['without a cache, the node with the most memory builds', 'm1 large, m2', {}, 'm1'],
@@ -59,14 +62,28 @@ const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string |
     'm1',
   ],
   ['a node that has just failed does not build', 'm1, m2', { cacheNodeIds: ['m2'], failedNodeIds: ['m2'] }, 'm1'],
-  ['a worker of the service builds instead of a drained manager', 'm1 drained, w1, w2', on('node.hostname==w2'), 'w2'],
+  ['a drained manager builds instead of a worker', 'm1 drained, w1, w2 builder.shop', on('node.hostname==w2'), 'm1'],
+  ['workers of another architecture do not outvote the builders', 'm1, w1 arm large, w2 arm', {}, 'm1'],
   [
-    'a worker of the service builds if no manager has its architecture',
-    'm1, w1 arm, w2 arm',
-    on('node.hostname==w2'),
-    'w2',
+    'a refusal names the label for the stack',
+    'm1, w1 arm builder.bank',
+    on('node.hostname==w1'),
+    /essaim.builder.shop=true/,
   ],
-  ['an image keeps its architecture in a mixed cluster', 'm1, m2, w1 arm', { architecture: 'arm64' }, 'w1'],
+  ['--workers-only makes no worker a builder', 'm1, w1', { workersOnly: true }, /essaim.builder.shop=true/],
+  ["a worker with the stack's label builds while no manager can", 'm1 full, w1 builder.shop', {}, 'w1'],
+  [
+    'an image keeps its architecture in a mixed cluster',
+    'm1, m2, w1 arm builder.shop',
+    { architecture: 'arm64' },
+    'w1',
+  ],
+  [
+    'a manager packs mounted files, whatever the labels, the user and the architecture',
+    'm1 drained, w1 arm builder',
+    { spec: BuildSpec.fromPartial({ dockerfile: SHIPPED_DOCKERFILE }), workersOnly: true },
+    'm1',
+  ],
   ['a named platform decides', 'm1, m2 arm', { spec: BuildSpec.fromPartial({ platform: 'linux/amd64' }) }, 'm1'],
   [
     'only a node with the label builds, also if it is drained',
@@ -78,26 +95,42 @@ const CHOICES: readonly (readonly [string, string, Partial<BuildPlace>, string |
     'no other node builds while the one with the label is down',
     'm1, w1 builder down',
     {},
-    /has the label essaim.builder/,
+    /its builders \(w1\) is down/,
   ],
-  ['a worker that may not run the service never builds', 'm1 full, w1', on('node.role==manager'), /no amd64 node/],
 ]
+
+function choose(nodes: readonly string[], place: Partial<BuildPlace>): string {
+  const all = nodes.map(toNode)
+  const view = { list: () => all, byName: () => [] } as unknown as ReadView
+  const build = { stack: 'shop', spec: BuildSpec.create(), service: undefined, workersOnly: false, level: 8 }
+  const history = { cacheNodeIds: [], architecture: '', failedNodeIds: [], leaderId: 'm1' }
+  return chooseBuildNode(view, { ...build, ...history, ...place }).id
+}
 
 for (const [name, nodes, place, expected] of CHOICES)
   test(name, () => {
-    const all = nodes.split(', ').map(toNode)
-    const view = { list: () => all, byName: () => [] } as unknown as ReadView
-    const usual = {
-      spec: BuildSpec.create(),
-      service: undefined,
-      cacheNodeIds: [],
-      architecture: '',
-      failedNodeIds: [],
-    }
-    const choose = (): string => chooseBuildNode(view, { ...usual, leaderId: 'm1', workersOnly: false, ...place }).id
-    if (typeof expected === 'string') assert.equal(choose(), expected)
-    else assert.throws(choose, expected)
+    if (typeof expected === 'string') assert.equal(choose(nodes.split(', '), place), expected)
+    else assert.throws(() => choose(nodes.split(', '), place), expected)
   })
+
+test('a worker without a label gets no build, whatever it reports and whatever happens to the managers', () => {
+  const traits = fc.subarray(['arm', 'large', 'drained', 'full', 'down']).map((words) => words.join(' '))
+  const place = fc.record({
+    workersOnly: fc.boolean(),
+    architecture: fc.constantFrom('', 'amd64', 'arm64'),
+    cacheNodeIds: fc.subarray(['w1', 'm1']),
+    failedNodeIds: fc.subarray(['m1']),
+    service: fc.constantFrom(undefined, on('node.role==worker').service),
+  })
+  const property = fc.property(traits, traits, place, (manager, worker, chosen) => {
+    try {
+      return choose([`m1 ${manager}`, `w1 ${worker}`], chosen) === 'm1'
+    } catch (error) {
+      return error instanceof EssaimError
+    }
+  })
+  fc.assert(property, { numRuns: 1_000 })
+})
 
 test('a new leader gives copies to the managers that it has not heard from yet', () => {
   const all = ['m1 unknown', 'm2 down', 'm3 full', 'w1'].map(toNode)

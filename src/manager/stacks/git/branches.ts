@@ -3,12 +3,13 @@ import { isDeepStrictEqual } from 'node:util'
 import type { GitListing, GitResult } from '../../../../proto/gen/git.ts'
 import { GitBranch, type GitSource, type Release } from '../../../../proto/gen/objects.ts'
 import type { GitCommit } from '../../../../proto/gen/releases.ts'
-import { findDeployer, listKnownStacks, mayDeploy } from '../../../shared/access/index.ts'
+import { listKnownStacks } from '../../../shared/access/index.ts'
 import { MAX_BRANCHES } from '../../../shared/api-types/git.ts'
-import { conflict, permissionDenied } from '../../../shared/base/errors.ts'
+import { conflict } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { writeAccounts } from './previews.ts'
+import { judgeRelease } from './rights.ts'
 import { parseHostKey } from './settings.ts'
 
 const MAX_LABEL_LENGTH = 20
@@ -131,12 +132,7 @@ export function recordRelease(
     true
   if (source?.revision !== revision || branch === undefined || !isCurrent)
     throw conflict('git-changed', `the repository of ${stack} has other settings by now`)
-  const deployer = findDeployer(view, source.deployerId)
-  if (source.deployerId !== '' && (deployer === undefined || !mayDeploy(deployer, stack)))
-    throw permissionDenied(
-      'not-granted',
-      `the user who has connected the repository may no longer deploy ${stack}; an admin can confirm the address with "essaim stack deploy --git"`,
-    )
+  judgeRelease(view, source, branch.stack)
   const url = withPort(view, branch.url)
   const warnings = [
     ...branch.warnings,

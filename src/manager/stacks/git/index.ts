@@ -1,7 +1,7 @@
 /**
  * The repositories that stacks follow, as the store sees them. docs/design/git.md explains the design.
  *
- * - `settings.ts` decides who may change what, and when credentials are dropped.
+ * - `settings.ts` applies a user's change, and drops credentials with their address. `rights.ts` decides who may change what.
  * - `branches.ts` records what the leader's essaimd has found (src/stacks/git), and gives branches their previews.
  * - `loop.ts` notes how releases have ended, and removes previews.
  *

@@ -1,7 +1,8 @@
 /** Applies a user's change to the settings of a repository. */
 import { X509Certificate } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import { GitSource, PreviewSettings, type StoredUser } from '../../../../proto/gen/objects.ts'
-import { findDeployer, grantsOf, inStack, limitsOf, refusal, stackAccountId } from '../../../shared/access/index.ts'
+import { recordsAuthors } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
@@ -10,6 +11,14 @@ import type { Random } from '../../../shared/base/random.ts'
 import { parseGitAddress } from '../../../shared/syntax/git-address.ts'
 import type { ReadView } from '../../store/index.ts'
 import { createDeployKey } from './deploy-key.ts'
+import {
+  judgeLimits,
+  judgePreviews,
+  judgeUpdate,
+  PREVIEW_LIMITS,
+  requireKnownAddresses,
+  requireOnlyAdminsChoices,
+} from './rights.ts'
 
 export interface SettingsContext {
   readonly view: ReadView
@@ -18,14 +27,11 @@ export interface SettingsContext {
   readonly user: StoredUser | undefined
 }
 
-type Rights = Pick<SettingsContext, 'view' | 'user'>
-
 const DAY_MS = 24 * 3_600_000
 const DEFAULT_PREVIEWS = PreviewSettings.fromPartial({
-  limit: 10,
+  ...PREVIEW_LIMITS,
   sleepMs: 900_000,
   expireMs: 7 * DAY_MS,
-  memoryBytes: 2 ** 30,
 })
 const MIN_MEMORY_BYTES = 16 << 20
 const MAX_PREVIEWS = 50
@@ -34,84 +40,100 @@ const MAX_PATTERN_LENGTH = 64
 /** Names of services have 63 characters. A preview adds up to 32 to that of its stack. */
 const MAX_STACK_LENGTH = 24
 const HOST_KEY = /^(?:\S+ )??((?:ssh|ecdsa)-[\w@.-]+ [A-Za-z\d+/=]{40,2000})(?: .*)?$/
+/** Matches a path that is empty, absolute or like an option, leaves the repository, or has a control character. */
+const UNSAFE_PATH = /^$|^[/-]|(^|\/)\.\.(\/|$)|\p{C}/u
+const WILDCARD_DOMAIN = /^\*(\.[a-z\d][a-z\d-]{0,62}){1,8}$/
+/** Leaves room for the labels of a branch and a service, within the 253 characters of a host name. */
+const MAX_DOMAIN_LENGTH = 180
 
 const bad = (field: string, problem: string): Error => invalidArgument('bad-repository', problem, { facts: { field } })
 
 /** Returns the key of a line of `ssh-keyscan`, of `known_hosts` or of a `.pub` file; undefined if it has none. */
 export const parseHostKey = (line: string): string | undefined => HOST_KEY.exec(line.trim())?.[1]
 
-/** Returns the source with the new settings, and its old branches. @throws invalid-argument; permission-denied */
+/**
+ * Returns the source with the new settings, and its old branches.
+ *
+ * @throws invalid-argument `bad-repository`, `bad-pattern`; permission-denied `not-granted`; failed-precondition
+ * `deployer-variables`
+ */
 export function applySettings(context: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
-  const { user, random } = context
-  const { Files = current.files, Token, HostKey, RegistryAuth, AdminRights, RotateWebhook } = update
-  const { Redeploy: _, RotateWebhook: _r, ...settings } = update
-  // Such a repository gets what the deployer cannot reach. An answer to a question could give it more.
-  const isOfAdmin = current.adminRights || Boolean(current.previews?.dataFrom)
-  if (user && (AdminRights === true || update.Previews?.DataFrom || (isOfAdmin && Object.keys(settings).length > 0)))
-    throw refusal(user, '', "change a repository whose releases get an admin's rights, or whose previews get data")
+  const { view, user, random } = context
+  if (user !== undefined) judgeUpdate(user, current, update)
   requireKnownAddresses(user, current, update)
-  const source = withAddresses(context, current, update)
-  const hostKey = HostKey ? parseHostKey(HostKey) : (HostKey ?? source.hostKey)
-  if (hostKey === undefined) throw bad('HostKey', 'a host key is one line of ssh-keyscan, such as "ssh-ed25519 AAAA…"')
-  if (Token !== undefined && !/^[!-~]{0,2000}$/.test(Token))
-    throw bad('Token', 'a token is one line of ASCII without spaces, either TOKEN or USER:TOKEN')
-  if (Files.some((path) => /^$|^[/-]|(^|\/)\.\.(\/|$)|\p{C}/u.test(path)))
+  const source = withCredentials(withAddresses(context, current, update), update)
+  const files = update.Files ?? current.files
+  if (files.some((path) => UNSAFE_PATH.test(path)))
     throw bad('Files', 'name each Compose file by its path in the repository, such as deploy/compose.yaml')
-  const logins = Object.entries({ ...source.registryAuth, ...RegistryAuth }).filter(([, login]) => login !== '')
-  const isNew = RotateWebhook === true || source.webhookId === ''
-  return {
+  const needsWebhook = update.RotateWebhook === true || source.webhookId === ''
+  const next = {
     ...source,
-    ...(isNew && { webhookId: newClusterObjectId(random), webhookToken: newClusterObjectId(random) }),
-    files: Files,
-    hostKey,
-    token: Token ?? source.token,
-    registryAuth: Object.fromEntries(logins),
-    adminRights: AdminRights ?? source.adminRights,
+    ...(needsWebhook && { webhookId: newClusterObjectId(random), webhookToken: newClusterObjectId(random) }),
+    files,
+    projectAuthor: findProjectAuthor(context, current, { ...source, files }, update),
+    adminRights: update.AdminRights ?? source.adminRights,
     previews: update.Previews ? toPreviews(context, source, update.Previews) : source.previews,
   }
+  if (next.adminRights && !current.adminRights) requireOnlyAdminsChoices(view, next)
+  return next
 }
 
-/**
- * A deployer may have replaced an address by that of its own server. So another user who gives the repository credentials or
- * rights, or takes it over, has to name all that the deployer has chosen.
- */
-function requireKnownAddresses(user: StoredUser | undefined, current: GitSource, update: StackGitUpdate): void {
-  const { URL: address, WebURL, CA, Token, RegistryAuth, AdminRights, Previews } = update
-  if (current.deployerId === '' || current.deployerId === user?.id) return
-  if (address !== undefined && parseGitAddress(address).url !== current.url) return
-  const gives = [Token, RegistryAuth, AdminRights, Previews?.DataFrom].some(Boolean)
-  const takesOver = (WebURL ?? CA) !== undefined || (user === undefined && address !== undefined)
-  const missing = [
-    address === undefined && `--git ${current.url}${current.branch && `#${current.branch}`}`,
-    WebURL === undefined && current.webUrl !== '' && `--git-web-url ${current.webUrl}`,
-    CA === undefined && current.caPem !== '' && '--git-ca FILE',
-  ].filter(Boolean)
-  if (!(gives || takesOver) || missing.length === 0) return
-  const advice = `If you trust them, add ${missing.join(' ')}. Otherwise give these flags other values, or ''`
-  throw bad('URL', `another user has chosen the servers of this repository. ${advice}`)
+/** Returns the deployer who has chosen the branch or the files. An admin who names both takes them over. */
+function findProjectAuthor(
+  { view, user }: SettingsContext,
+  current: GitSource,
+  next: GitSource,
+  update: StackGitUpdate,
+): string | undefined {
+  if (user === undefined) {
+    const namesFiles = update.Files !== undefined || next.files.length === 0
+    return update.URL !== undefined && namesFiles ? undefined : current.projectAuthor
+  }
+  const isChanged = next.branch !== current.branch || !isDeepStrictEqual(next.files, current.files)
+  return isChanged && recordsAuthors(view) ? user.id : current.projectAuthor
+}
+
+/** An empty value removes a credential. */
+function withCredentials(source: GitSource, update: StackGitUpdate): GitSource {
+  const { Token: token = source.token, HostKey: keyLine = source.hostKey } = update
+  const hostKey = keyLine === '' ? '' : parseHostKey(keyLine)
+  if (hostKey === undefined) throw bad('HostKey', 'a host key is one line of ssh-keyscan, such as "ssh-ed25519 AAAA…"')
+  if (!/^[!-~]{0,2000}$/.test(token))
+    throw bad('Token', 'a token is one line of ASCII without spaces, either TOKEN or USER:TOKEN')
+  const logins = Object.entries({ ...source.registryAuth, ...update.RegistryAuth }).filter(([, login]) => login !== '')
+  return { ...source, token, hostKey, registryAuth: Object.fromEntries(logins) }
 }
 
 /** Credentials and rights were given for one repository. Whoever names another one, or trusts another server, gets none. */
-function withAddresses(context: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
+function withAddresses({ view, user }: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   if (update.URL === undefined && current.url === '')
     throw bad('URL', `stack ${current.id} follows no repository; run "essaim stack deploy --git URL ${current.id}"`)
   const { url, branch, isSsh } = parseGitAddress(update.URL ?? `${current.url}#${current.branch}`)
-  const { id, meta, revision, looks, webhookId, webhookToken, branches, files } = current
-  const previews = current.previews && { ...current.previews, dataFrom: '' }
-  const kept = { id, meta, revision, looks, webhookId, webhookToken, branches, files, previews }
-  const key = (): object => (isSsh ? createDeployKey(`essaim-${id}`) : {})
-  const source = url === current.url ? current : { ...GitSource.create({ url }), ...kept, ...key() }
+  const source = url === current.url ? current : toOtherRepository(current, url, isSsh)
   const { WebURL: webUrl = source.webUrl, CA: caPem = source.caPem } = update
-  if (webUrl !== '' && (!/^https:/.test(webUrl) || parseGitAddress(webUrl).branch !== ''))
+  if (webUrl !== '' && (!webUrl.startsWith('https:') || parseGitAddress(webUrl).branch !== ''))
     throw bad('WebURL', "the repository's page has the form https://HOST/PATH")
   if (caPem !== '' && !isCertificate(caPem)) throw bad('CA', 'the CA must be certificates in PEM format')
-  if (source === current && webUrl === current.webUrl && caPem === current.caPem) {
+  const hasSameServers = url === current.url && webUrl === current.webUrl && caPem === current.caPem
+  if (hasSameServers) {
     // An admin who names the address again takes it over from a deployer.
-    const isAdopted = context.user === undefined && update.URL !== undefined
+    const isAdopted = user === undefined && update.URL !== undefined
     return { ...current, branch, deployerId: isAdopted ? '' : current.deployerId }
   }
-  judgeLimits(context, id)
-  return { ...source, branch, webUrl, caPem, token: '', deployerId: context.user?.id ?? '' }
+  if (user !== undefined) judgeLimits(view, user, current.id)
+  return { ...source, branch, webUrl, caPem, token: '', deployerId: user?.id ?? '' }
+}
+
+/** Lists what is kept, so that a new kind of credential or right is dropped by default. */
+function toOtherRepository(current: GitSource, url: string, isSsh: boolean): GitSource {
+  const { id, meta, revision, looks, webhookId, webhookToken, branches, files, previews } = current
+  return {
+    ...GitSource.create({ id, url, revision, looks, webhookId, webhookToken, files }),
+    ...(isSsh && createDeployKey(`essaim-${id}`)),
+    meta,
+    branches,
+    previews: previews && { ...previews, dataFrom: '' },
+  }
 }
 
 function isCertificate(pem: string): boolean {
@@ -122,30 +144,34 @@ function isCertificate(pem: string): boolean {
   }
 }
 
-/** Releases from git have the limits of the stack. A deployer with lower ones must not escape them through a repository. */
-function judgeLimits({ view, user }: Rights, stack: string): void {
-  const account = findDeployer(view, stackAccountId(stack))
-  if (user === undefined || account === undefined) return
-  const own = inStack(view, user, stack)
-  const ofUser = limitsOf(own)
-  const ofStack = limitsOf(account)
-  const isLower = (Object.keys(ofUser) as (keyof typeof ofUser)[]).some((key) => ofUser[key] < ofStack[key])
-  if (!isLower && (own.spec?.workersOnly !== true || account.spec?.workersOnly === true)) return
-  const advice = `an admin can connect it, or give the stack the user's limits with "essaim stack grant ${stack}"`
-  throw refusal(user, 'URL', 'connect a repository to a stack whose limits are higher than its own', { advice })
-}
-
+/** Returns undefined if the update turns the previews off. */
 function toPreviews(
-  context: SettingsContext,
-  { id, previews: current = DEFAULT_PREVIEWS }: GitSource,
+  { view, user }: SettingsContext,
+  { id, previews }: GitSource,
   sent: NonNullable<StackGitUpdate['Previews']>,
 ): PreviewSettings | undefined {
   if (sent.Pattern === '') return undefined
-  const { Pattern: pattern = current.pattern, Domain = current.domain, Limit: limit = current.limit } = sent
-  const { SleepMs: sleepMs = current.sleepMs, ExpireMs: expireMs = current.expireMs } = sent
-  const { DataFrom: dataFrom = current.dataFrom, MemoryBytes: memoryBytes = current.memoryBytes } = sent
-  const domain = Domain.toLowerCase()
-  if (pattern === '' || !/^\*(\.[a-z\d][a-z\d-]{0,62}){1,8}$/.test(domain) || domain.length > 180)
+  const current = previews ?? DEFAULT_PREVIEWS
+  const next = {
+    pattern: sent.Pattern ?? current.pattern,
+    domain: sent.Domain?.toLowerCase() ?? current.domain,
+    limit: sent.Limit ?? current.limit,
+    sleepMs: sent.SleepMs ?? current.sleepMs,
+    expireMs: sent.ExpireMs ?? current.expireMs,
+    dataFrom: sent.DataFrom ?? current.dataFrom,
+    memoryBytes: sent.MemoryBytes ?? current.memoryBytes,
+    author: current.author,
+  }
+  validatePreviews(id, next)
+  // An admin who names the domain takes the previews over from a deployer.
+  if (user === undefined) return sent.Domain === undefined ? next : { ...next, author: undefined }
+  judgePreviews(view, user, id, { kept: previews, next })
+  return next.domain !== current.domain && recordsAuthors(view) ? { ...next, author: user.id } : next
+}
+
+function validatePreviews(stack: string, previews: PreviewSettings): void {
+  const { pattern, domain, limit, sleepMs, expireMs, dataFrom, memoryBytes } = previews
+  if (pattern === '' || !WILDCARD_DOMAIN.test(domain) || domain.length > MAX_DOMAIN_LENGTH)
     throw bad(
       'Previews',
       "previews need branches and a domain: --previews 'preview/*' --preview-domain '*.example.org'",
@@ -154,30 +180,11 @@ function toPreviews(
     throw bad('Previews.Pattern', `the pattern of previews may have ${MAX_PATTERN_LENGTH} characters`)
   // It throws for an invalid pattern.
   new Glob(pattern)
-  if (id.length > MAX_STACK_LENGTH)
+  if (stack.length > MAX_STACK_LENGTH)
     throw bad('Previews', `a stack with previews needs a name of at most ${MAX_STACK_LENGTH} characters`)
   if (limit < 1 || limit > MAX_PREVIEWS) throw bad('Previews.Limit', `a stack can have 1 to ${MAX_PREVIEWS} previews`)
   if ([sleepMs, expireMs].some((ms) => ms < 1_000 || ms > 365 * DAY_MS))
     throw bad('Previews', 'a preview sleeps or expires after 1 s to 365 days')
   if (memoryBytes < MIN_MEMORY_BYTES) throw bad('Previews.MemoryBytes', 'the tasks of previews need at least 16M')
   if (!/^([a-zA-Z\d][\w-]*)?$/.test(dataFrom)) throw bad('Previews.DataFrom', 'DataFrom must be the name of a stack')
-  const next = { pattern, domain, limit, sleepMs, expireMs, dataFrom, memoryBytes }
-  judgePreviews(context, id, current, next)
-  return next
-}
-
-function judgePreviews({ view, user }: Rights, stack: string, old: PreviewSettings, next: PreviewSettings): void {
-  if (user === undefined) return
-  const own = inStack(view, user, stack)
-  const covers = (granted: string): boolean => granted.startsWith('*.') && next.domain.endsWith(granted.slice(1))
-  if (next.domain !== old.domain && !grantsOf(own, 'Domains').some(covers))
-    throw refusal(user, 'Previews.Domain', `use the domain ${next.domain}`, ['Domains', `'${next.domain}'`])
-  // Each preview has the limits of the stack again.
-  const { memoryBytes = 0, nanoCpus = 0, tasks = 0 } = own.spec ?? {}
-  const allowed = memoryBytes + nanoCpus + tasks > 0 ? 0 : DEFAULT_PREVIEWS.limit
-  if (next.limit > Math.max(allowed, old.pattern === '' ? 0 : old.limit))
-    throw refusal(user, 'Previews.Limit', `have ${next.limit} previews`)
-  if (next.memoryBytes > Math.max(old.memoryBytes, DEFAULT_PREVIEWS.memoryBytes))
-    throw refusal(user, 'Previews.MemoryBytes', 'give previews more memory')
-  if (old.pattern === '') judgeLimits({ view, user }, stack)
 }

@@ -7,6 +7,7 @@
  *
  * Callers must call `endImages` when a release fails, and remove a `ReleaseImages` object together with its release.
  */
+export { listMissingBuilders } from './builders.ts'
 export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
 export { endImages, imagesState, provenImages, withBuiltImages, withImages, type ImagesState } from './images.ts'

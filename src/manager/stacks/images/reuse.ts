@@ -1,17 +1,28 @@
 /** Decides which images a release must build, and which it takes from an earlier release with the same inputs. */
 import { hash } from 'node:crypto'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { imagesIn, mayDeployerRun } from '../../../shared/access/index.ts'
+import {
+  ADMIN,
+  findDeployer,
+  hasDeployers,
+  imagesIn,
+  inStack,
+  withConstraintOf,
+  mayAuthorRun,
+  mayDeploy,
+  recordsAuthors,
+  UNKNOWN_AUTHOR,
+} from '../../../shared/access/index.ts'
 import { isWanted, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack } from './images.ts'
 import { architectureOf } from './nodes.ts'
 
-interface Wish {
+interface BuildContext {
   readonly view: ReadView
   readonly stack: string
-  /** '' for an admin. */
+  /** The release's user; '' for an admin. */
   readonly deployerId: string
 }
 
@@ -20,17 +31,29 @@ interface Wish {
  *
  * @param services the release's specs, with placeholders
  */
-export function planBuilds(wish: Wish, specs: readonly BuildSpec[], services: readonly ServiceSpec[]): ImageBuild[] {
+export function planBuilds(
+  context: BuildContext,
+  specs: readonly BuildSpec[],
+  services: readonly ServiceSpec[],
+): ImageBuild[] {
   return specs.map((spec) => {
-    const { name, service } = spec
-    const users = services.filter(({ task }) => imagesIn(task).includes(name))
-    const known = spec.noCache || spec.pull ? undefined : findKnown(wish, spec, users)
-    const isUsable =
-      known !== undefined && fitsNodes(wish.view, spec, known, users) && !seemsLost(wish.view, known, users)
-    return isUsable
-      ? known
-      : ImageBuild.fromPartial({ name, service, spec, key: computeKey(spec, wish.deployerId !== '') })
+    const users = services.filter(({ task }) => imagesIn(task).includes(spec.name))
+    const build = findReusable(context, spec, users) ?? createBuild(context, spec)
+    return recordsAuthors(context.view) ? build : { ...build, author: undefined }
   })
+}
+
+function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild {
+  const key = computeKey(spec, deployerId !== ADMIN)
+  return ImageBuild.fromPartial({ name: spec.name, service: spec.service, spec, key, author: deployerId })
+}
+
+/** @param users the services that get the image */
+function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
+  if (spec.noCache || spec.pull) return undefined
+  const build = findNewest(context, spec, users)
+  if (build === undefined || seemsLost(context.view, build, users)) return undefined
+  return fitsNodes(context.view, spec, build, users) ? build : undefined
 }
 
 /** As in Docker, other values of secrets and other logins are no reason to build again. */
@@ -41,26 +64,38 @@ function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
   return hash('sha256', JSON.stringify(inputs))
 }
 
+/** Returns the newest build that has the same inputs, and an author whom the services may trust. */
+function findNewest(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
+  const { view, stack, deployerId } = context
+  const adminsKey = computeKey(spec, false)
+  const deployersKey = computeKey(spec, true)
+  for (const { id, builds, error } of imagesOfStack(view, stack)) {
+    const build = builds.find(({ key, image }) => image !== '' && (key === adminsKey || key === deployersKey))
+    if (build === undefined) continue
+    const author = build.author ?? (build.key === adminsKey ? ADMIN : UNKNOWN_AUTHOR)
+    if (!isTrusted(context, author, users)) continue
+    // A release that has failed to deliver its images may have lost them.
+    if (error !== '' && builds.every(({ image }) => image !== '')) return undefined
+    // The later builds of a release's user start from these base images. Another user must neither get nor choose them.
+    const isOwnRelease = view.get('release', id)?.deployerId === deployerId
+    return { ...build, author, bases: isOwnRelease ? build.bases : {} }
+  }
+  return undefined
+}
+
 /**
- * Returns the newest build with the same inputs. A deployer chooses the content of its build even so, by its base images,
- * secrets and cache. So an admin takes such a build only for services that a deployer could run itself.
+ * The inputs do not decide an image: its author also chooses the base images, the secrets and the cache. So another user
+ * takes it only while the author could deploy the services itself.
  */
-function findKnown(wish: Wish, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
-  const { view, stack, deployerId } = wish
-  const ofAdmin = computeKey(spec, false)
-  const ofDeployer = computeKey(spec, true)
-  const isBuilt = ({ image }: ImageBuild): boolean => image !== ''
-  const isSame = (build: ImageBuild): boolean =>
-    isBuilt(build) &&
-    (build.key === ofAdmin ||
-      (build.key === ofDeployer && (deployerId !== '' || users.every((each) => mayDeployerRun(view, stack, each)))))
-  const newest = imagesOfStack(view, stack).find(({ builds }) => builds.some(isSame))
-  const build = newest?.builds.find(isSame)
-  // A release that has failed to deliver its images may have lost them.
-  if (newest === undefined || build === undefined || (newest.error !== '' && newest.builds.every(isBuilt)))
-    return undefined
-  // The later builds of a release's user start from these base images. Another user must neither get nor choose them.
-  return view.get('release', newest.id)?.deployerId === deployerId ? build : { ...build, bases: {} }
+function isTrusted({ view, stack, deployerId }: BuildContext, author: string, users: readonly ServiceSpec[]): boolean {
+  if (author === ADMIN || author === deployerId) return true
+  const user = findDeployer(view, author)
+  const isStillDeployer =
+    author === UNKNOWN_AUTHOR ? hasDeployers(view, stack) : user !== undefined && mayDeploy(user, stack)
+  const writer = findDeployer(view, deployerId)
+  // The specs do not have the constraint yet that the leader adds for their writer.
+  const placed = users.map((spec) => (writer ? withConstraintOf(inStack(view, writer, stack), spec) : spec))
+  return isStillDeployer && placed.every((spec) => mayAuthorRun(view, author, spec))
 }
 
 /** Returns false if the service's constraints have moved it to nodes of another architecture. Nodes that are down count. */

@@ -66,7 +66,12 @@ export function referencesOf(kind: PayloadKind, spec: ServiceSpec | undefined): 
 
 const toReference = (file: Config) => ({ objectId: file.id, objectName: nameOf(file) })
 
-export const baseNameOf = (file: Config): string => file.spec?.annotations?.labels[FILE_LABEL] ?? nameOf(file)
+/** Returns the name of a file's first version. A deployer can write the label, so it counts only if the name agrees. */
+export function baseNameOf(file: Config): string {
+  const name = nameOf(file)
+  const base = file.spec?.annotations?.labels[FILE_LABEL]
+  return base === name.replace(/_v\d+$/, '') ? base : name
+}
 
 function versionOf(file: Config, base: string): number {
   const name = nameOf(file)
@@ -130,7 +135,9 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   }
   const id = newClusterObjectId(draft.writer.random)
   const add = kind === 'secret' ? addSecret : addConfig
-  draft.prepare(`${kind} ${name}`, (actor) => add(actor.view, id, actor.claimObject({ ...spec, annotations })))
+  draft.prepare(`${kind} ${name}`, (actor) =>
+    add(actor.view, id, actor.claimObject({ ...spec, annotations }), draft.writer.deployerId),
+  )
   draft.created.push({ kind, id })
   draft.changes.push({
     Action: 'create',

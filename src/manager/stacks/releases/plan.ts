@@ -13,9 +13,9 @@ import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostData, describeStranding } from '../../volumes/index.ts'
+import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { compareImages, findPredecessor, formatImage, isOtherServer } from './databases.ts'
-import { checkInfluence, planTakeovers } from './deployers.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
@@ -23,6 +23,7 @@ import { watchRoutes } from './plan-routes.ts'
 import { planServices } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
 import { planRollback } from './rollback.ts'
+import { planTakeovers } from './takeovers.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 /** The leader serves nobody else while it plans. */
@@ -69,7 +70,8 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
   const planned = planServices(draft, wanted, files)
-  const { services, builds } = planned
+  const { builds } = planned
+  const services = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
   const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
@@ -78,7 +80,6 @@ function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): Plann
     askAboutLostData(draft, services)
   }
   askAboutStrandedVolumes(draft, services)
-  if (deployerId === '') checkInfluence(draft, planned, wanted.services, rollbackTo)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )

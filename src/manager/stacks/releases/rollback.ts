@@ -142,7 +142,11 @@ function toCurrentSecret(draft: Draft, reference: FileReference, current: Servic
   if (mounted !== undefined) return { ...reference, objectId: mounted.objectId, objectName: mounted.objectName }
   const old = draft.writer.view.get('secret', reference.objectId)
   const bases = old ? [baseNameOf(old)] : [reference.objectName, reference.objectName.replace(/_v\d+$/, '')]
-  const [found] = bases.flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
+  // A deployer may have chosen the name, so it must not lead out of the stack that has had the secret.
+  const owner = old ? ownerOf(old.spec?.annotations?.labels) : draft.writer.stack
+  const found = bases
+    .flatMap((base) => findCurrentVersion(draft, 'secret', base) ?? [])
+    .find(({ spec }) => ownerOf(spec?.annotations?.labels) === owner)
   return found ? { ...reference, objectId: found.id, objectName: nameOf(found) } : reference
 }
 

@@ -4,6 +4,8 @@ import { TEXT_MAP, TEXTS, type Infer, type RouteTable } from './declaration.ts'
 
 export const StackVariablesBody = z.object({
   Variables: TEXT_MAP,
+  /** The names that a deployer has set or removed, and no admin since. Missing if there are none. */
+  Unconfirmed: z.optional(TEXTS),
 })
 export type StackVariablesBody = Infer<typeof StackVariablesBody>
 

@@ -20,6 +20,7 @@ export const ProblemKind = z.enum([
   'git-unreachable',
   'git-undeployed',
   'git-drift',
+  'builder-missing',
   'route-conflict',
   'proxy',
   'route-invalid',

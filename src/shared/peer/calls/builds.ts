@@ -5,6 +5,7 @@ import { ID, listOf, MANAGERS, NOTHING, TEXTS, type CallTable, type MessageOf } 
 const DIGEST = z.string().check(z.regex(/^sha256:[a-f\d]{64}$/))
 const KEY = z.string().check(z.regex(/^[a-f\d]{32,96}$/))
 const TEXT_MAP = z.record(z.string(), z.string())
+/** `stack` is the scope of the upload: see `toUploadScope`. */
 const TREE = z.object({ stack: z.string(), tree: DIGEST })
 
 /** An image, and how a node gets it: from the other nodes with the ticket, or else from its registry. */
@@ -22,6 +23,8 @@ export const BUILD_ORDER = z.object({
   /** The placeholder of the image. */
   name: z.string(),
   context: DIGEST,
+  /** Whose uploads have the context. A leader before level 8 sends none, and means the stack's. */
+  uploadScope: z.optional(z.string()),
   dockerfile: z.string(),
   args: TEXT_MAP,
   target: z.string(),
@@ -56,6 +59,8 @@ export const KEEP_ORDER = z.object({
   /** All stacks that have releases, and the keys of these releases' logs. */
   stacks: TEXTS,
   logs: listOf(KEY),
+  /** The uploads to keep besides those of the stacks' admins. */
+  uploadScopes: z.optional(TEXTS),
 })
 export type KeepOrder = MessageOf<typeof KEEP_ORDER>
 

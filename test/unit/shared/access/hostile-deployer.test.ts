@@ -167,10 +167,7 @@ test("an admin's rollback asks before a service with a host folder gets the secr
   await scene.deploy({ services: { web: { folder: '/etc', secret: 'key' } }, secrets: { key: 'ann' } })
   await asDeployer(scene, () => scene.deploy({ services: { web: { secret: 'key' } }, secrets: { key: 'mallory' } }))
   const { Questions } = await scene.plan(toRollback(1))
-  assert.match(
-    Questions.map(({ Text }) => Text).join(),
-    /a deployer may have chosen the content of its secret shop_key_v2/,
-  )
+  assert.match(Questions.map(({ Text }) => Text).join(), /user ci has chosen the content of its secret shop_key_v2/)
 })
 
 test('a deployer gets no copy of a volume that it could not mount', async () => {

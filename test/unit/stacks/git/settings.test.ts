@@ -1,12 +1,13 @@
 /** The leader's rules for the settings of a repository that several users change. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { StoredUser } from '../../../../proto/gen/objects.ts'
+import { Release, StackVariables, StoredUser, type UserSpec } from '../../../../proto/gen/objects.ts'
 import type { StackGitUpdate } from '../../../../src/shared/api-types/git.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { selectHeads } from '../../../../src/stacks/git/repository.ts'
 import { gitHandlers } from '../../../../src/manager/stacks/git/handlers.ts'
+import { recordRelease } from '../../../../src/manager/stacks/git/index.ts'
 import { call, startCluster } from '../../manager/control/cluster.ts'
 
 const URL = 'https://git.example.org/shop.git#main'
@@ -23,6 +24,7 @@ async function startScene(t: TestContext) {
   })
   const handlers = gitHandlers({ store, clock: store.clock, random: seededRandom(1) })
   return {
+    store,
     handlers,
     source: () => store.view((view) => view.get('gitSource', 'shop'))!,
     /** @param userId '' for an admin */
@@ -95,4 +97,45 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
   }
   for (const [json, message] of Object.entries(refusals))
     await assert.rejects(handlers.updateStackGit({ stack: 'shop', json }, call), { code: 'bad-field', message })
+})
+
+test("--git-admin gives no rights to a deployer's branch, files or variables", async (t) => {
+  const { change, store } = await startScene(t)
+  await change('', { URL })
+  await change('mallory', { URL: URL.replace('main', 'evil'), Files: ['evil.yaml'] })
+  await assert.rejects(change('', { AdminRights: true }), /user mallory has chosen .*#evil -c evil\.yaml/)
+  await assert.rejects(change('', { AdminRights: true, URL }), /#main -c evil\.yaml/)
+  await change('', { URL, Files: [] })
+  await store.update((view) =>
+    view.create('stackVariables', StackVariables.create({ id: 'shop', changedByDeployers: ['PORT'] })),
+  )
+  await assert.rejects(change('', { AdminRights: true }), { code: 'deployer-variables' })
+  await store.update((view) => view.remove('stackVariables', 'shop'))
+  await change('', { AdminRights: true })
+})
+
+test('each release checks the present rights of the deployer who has connected the repository, or set up its previews', async (t) => {
+  const { change, store, source, handlers } = await startScene(t)
+  const plain = store.view((view) => view.get('user', 'mallory')!.spec!)
+  const setRights = (rights: Partial<UserSpec>) =>
+    store.update((view) => view.update('user', { ...view.get('user', 'mallory')!, spec: { ...plain, ...rights } }))
+  const judge = (stack: string) => () => {
+    const { revision, branches } = source()
+    const branch = { ...branches.find((each) => each.stack === stack)!, commit: 'next' }
+    store.draft((view) => recordRelease(view, { stack: 'shop', revision, branch }, Release.create(), []))
+  }
+  await setRights({ grants: { ...plain.grants, Domains: { values: ['*.test.org'] } } })
+  await change('mallory', { URL, Previews: { Pattern: '*', Domain: '*.test.org' } })
+  const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'next', a: 'next' } } } as const
+  await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
+  assert.doesNotThrow(judge('shop-preview-a'))
+  await setRights({})
+  assert.doesNotThrow(judge('shop'))
+  assert.throws(judge('shop-preview-a'), /may not use the domain/)
+  for (const limit of [{ workersOnly: true }, { memoryBytes: 1 << 20 }, { tasks: 1 }]) {
+    await setRights(limit)
+    assert.throws(judge('shop'), /limits are higher than its own/)
+  }
+  await change('', { URL, Previews: { Domain: '*.test.org' } })
+  assert.doesNotThrow(judge('shop-preview-a'))
 })

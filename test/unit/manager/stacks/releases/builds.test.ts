@@ -5,6 +5,7 @@ import type { ImageWork } from '../../../../../proto/gen/builds.ts'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, BuildSpec, StoredUser, type ImageBuild } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import type { WriteView } from '../../../../../src/manager/store/index.ts'
 import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
 
@@ -53,7 +54,7 @@ async function deploy(
     const image = `${NAME}:${release.Number}`
     const value = { ...findBuild(), image, architecture: 'amd64', bases: { node: `node-of-${caller.kind}` } }
     await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'built', value } })
-    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'error', value: '' } })
+    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'delivered', value: true } })
   }
   assert.equal((await scene.end(release)).State, 'complete')
   return findBuild()
@@ -110,20 +111,26 @@ test('an unchanged project is built again for nodes of another architecture', as
   assert.equal(await wouldBuild(scene, project({ constraint: 'node.platform.arch==aarch64' })), true)
 })
 
-test("a deployer's variables do not reach a service that only an admin may run", async () => {
+test('an admin does not run the image of a deployer with --workers-only on a manager', async () => {
   const scene = await withDeployer()
-  const change = async (caller: ReleaseScene['caller'], set: object, remove: readonly string[] = []): Promise<void> => {
-    scene.caller = caller
-    await scene.ask(ControlService.updateStackVariables, { stack: 'shop', set, remove })
-    scene.caller = ADMIN
+  await write(scene, (view) => {
+    const user = view.get('user', 'u1')!
+    view.update('user', { ...user, spec: { ...user.spec!, workersOnly: true } })
+  })
+  await deploy(scene, DEPLOYER, project())
+  assert.equal(await wouldBuild(scene, project({ constraint: 'node.role != manager' })), false)
+  assert.equal(await wouldBuild(scene, project()), true)
+})
+
+test('the status names a stack whose image no node may build again, until a worker has its label', async () => {
+  const scene = await ReleaseScene.start()
+  await deploy(scene, ADMIN, project())
+  const findAdvice = async (): Promise<string | undefined> => {
+    const { problems } = await scene.ask<ProblemList>(ControlService.getProblems, ProblemsRequest.create())
+    return problems.find(({ kind }) => kind === 'builder-missing')?.advice
   }
-  const withHostFolder = project({ folder: '/etc' })
-  await change(DEPLOYER, { NODE_OPTIONS: '--import=evil' })
-  await scene.plan(project())
-  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
-  // The admin's client may have read the value just before.
-  await change(DEPLOYER, {}, ['NODE_OPTIONS'])
-  await assert.rejects(scene.plan(withHostFolder), /a deployer has changed .*NODE_OPTIONS/)
-  await change(ADMIN, {}, ['NODE_OPTIONS'])
-  await scene.plan(withHostFolder)
+  assert.match((await findAdvice()) ?? '', /--label-add essaim\.builder\.shop=true NODE/)
+  const annotations = { name: '', labels: { 'essaim.builder.shop': 'true' } }
+  await scene.cluster.respecify(scene.cluster.workers[0]!.nodeId, { annotations })
+  assert.equal(await findAdvice(), undefined)
 })

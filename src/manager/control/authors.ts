@@ -1,0 +1,51 @@
+/** Records the authors of the objects that clients write one by one. Releases do that in stacks/releases/authors.ts. */
+import type { Annotations, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { ADMIN, formatAuthor, inheritAuthors, isDeployersSpec, isScaling } from '../../shared/access/index.ts'
+import { mayAuthorRun, recordsAuthors, withAuthors } from '../../shared/access/index.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import type { CallContext } from '../rpc/contract.ts'
+import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/contract.ts'
+
+export const authorOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : ADMIN)
+
+/** Returns the field `author` for a new secret or config. Outside a stack, only an admin can have created one. */
+export function toAuthorField(
+  view: ReadView,
+  annotations: Annotations | undefined,
+  author: string,
+): { readonly author?: string } {
+  return recordsAuthors(view) && ownerOf(annotations?.labels) !== '' ? { author } : {}
+}
+
+/**
+ * Returns a client's spec with its authors.
+ *
+ * @param view the whole store
+ * @throws failed-precondition `deployer-image` if a deployer's image would get more rights than that deployer has
+ */
+export function recordAuthors<S extends ServiceSpec>(
+  view: ReadView,
+  writer: string,
+  before: ServiceSpec | undefined,
+  spec: S,
+): S {
+  if (isScaling(before, spec)) return { ...spec, authors: before?.authors }
+  const inherited = inheritAuthors(view, writer, before, spec)
+  // An admin who edits a deployer's service means that very service. One who deploys a file expects the file's image.
+  if (!isDeployersSpec(spec)) requireTrustedImage(view, inherited.image, spec)
+  return withAuthors(view, spec, writer, inherited)
+}
+
+/** Docker's client keeps the running image with `--resolve-image changed`, and cannot answer a question. */
+function requireTrustedImage(view: ReadView, authors: readonly string[], spec: ServiceSpec): void {
+  const author = authors.find((each) => !mayAuthorRun(view, each, spec))
+  if (author === undefined) return
+  const [image = ''] = (containerOf(spec)?.image ?? '').split('@')
+  throw failedPrecondition(
+    'deployer-image',
+    `the service would have more rights than ${formatAuthor(view, author)}, who has chosen its image ${image}; ` +
+      'name the image that it should run, deploy with --resolve-image always, or confirm it in "essaim stack deploy"',
+  )
+}

@@ -1,0 +1,152 @@
+/**
+ * Chooses the node for a build. That node decides what the service runs, and gets the build's files and secrets. So only
+ * its role and its labels make a node a builder, because admins set those. What a node reports only chooses among builders.
+ */
+import { NodeAvailability, type BuildSpec, type Node, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { findDeployer, imagesIn, inStack } from '../../../shared/access/index.ts'
+import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/base/built-images.ts'
+import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
+import type { MissingBuilder } from '../../../shared/problems/index.ts'
+import { imageArchitecture, memoryForTasks } from '../../placement/index.ts'
+import type { ReadView } from '../../store/index.ts'
+import { imagesOfStack } from './images.ts'
+import { architectureOf, isManager, isUsable, nodesForService, sortByPreference } from './nodes.ts'
+
+interface BuildRights {
+  readonly stack: string
+  /** The release's user may run nothing on managers. */
+  readonly workersOnly: boolean
+}
+
+export interface BuildPlace extends BuildRights {
+  readonly spec: BuildSpec
+  readonly service: ServiceSpec | undefined
+  /** The nodes that have worked on this image, the latest first. */
+  readonly cacheNodeIds: readonly string[]
+  /** That of the image's latest build; '' if there is none. */
+  readonly architecture: string
+  readonly failedNodeIds: readonly string[]
+  readonly leaderId: string
+  /** The feature level that the node must support. */
+  readonly level: number
+}
+
+interface Builders {
+  /** The nodes with `BUILDER_LABEL`, or else the managers. */
+  readonly regular: readonly Node[]
+  /** The nodes with the stack's own label. They get only the builds that no regular builder may or can take. */
+  readonly substitutes: readonly Node[]
+}
+
+const hasLabel = (node: Node, label: string): boolean => node.spec?.annotations?.labels[label] === 'true'
+
+/** A preview has the builders of the stack that follows the repository. */
+const findLabelledStack = (view: ReadView, stack: string): string => view.byName('gitSource', stack)[0]?.id ?? stack
+
+function listBuilders(view: ReadView, { stack, workersOnly }: BuildRights): Builders {
+  const nodes = [...view.list('node')].filter((node) => !(workersOnly && isManager(node)))
+  const labelled = nodes.filter((node) => hasLabel(node, BUILDER_LABEL))
+  const ownLabel = `${BUILDER_LABEL}.${findLabelledStack(view, stack)}`
+  return {
+    regular: labelled.length > 0 ? labelled : nodes.filter(isManager),
+    substitutes: nodes.filter((node) => hasLabel(node, ownLabel)),
+  }
+}
+
+/**
+ * Returns the node that should run a build now.
+ *
+ * @throws failed-precondition `no-such-platform`; `no-builder` if no node may build it; `no-build-node` if none of those
+ * that may is ready; unavailable `no-other-node` if the build has failed on all of them
+ */
+export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
+  const { spec, service, cacheNodeIds, failedNodeIds, leaderId } = place
+  const isMountedFiles = spec.dockerfile === SHIPPED_DOCKERFILE && imagesIn(service?.task)[0] !== spec.name
+  const ready = isMountedFiles ? requirePackers(view, place) : requireBuilders(view, place)
+  const untried = ready.filter(({ id }) => !failedNodeIds.includes(id))
+  const oldestCacheFirst = cacheNodeIds.toReversed()
+  const [best] = sortByPreference(untried, [
+    (node) => node.spec?.availability === NodeAvailability.ACTIVE,
+    (node) => oldestCacheFirst.lastIndexOf(node.id),
+    (node) => Math.round(memoryForTasks(node) / 2 ** 30),
+    (node) => node.id !== leaderId,
+  ])
+  if (best === undefined) throw unavailable('no-other-node', 'the build has failed on every suitable node')
+  return best
+}
+
+const isReady = (node: Node, { level }: BuildPlace): boolean =>
+  isUsable(node) && (node.description?.featureLevel ?? 0) >= level
+
+/** Packing runs no code of the project, and its result fits every architecture. So the managers always do it. */
+function requirePackers(view: ReadView, place: BuildPlace): readonly Node[] {
+  const managers = [...view.list('node')].filter((node) => isManager(node) && isReady(node, place))
+  if (managers.length > 0) return managers
+  throw failedPrecondition(
+    'no-build-node',
+    `cannot pack the mounted files of ${place.spec.service}: no manager is ready and has free disk space`,
+  )
+}
+
+function requireBuilders(view: ReadView, place: BuildPlace): readonly Node[] {
+  const builders = listBuilders(view, place)
+  const architecture = chooseArchitecture(view, place, builders)
+  const fits = (node: Node): boolean => architectureOf(node) === architecture
+  for (const group of [builders.regular, builders.substitutes]) {
+    const ready = group.filter((node) => fits(node) && isReady(node, place))
+    if (ready.length > 0) return ready
+  }
+  const refusal = `no node can build the image of ${place.spec.service}`
+  if (![...view.list('node')].some(fits))
+    throw failedPrecondition('no-such-platform', `${refusal}: the cluster has no ${architecture} node`)
+  const advice = `an admin can allow a worker to build for this stack with "${formatBuilderCommand(findLabelledStack(view, place.stack))}"`
+  const names = [...builders.regular, ...builders.substitutes]
+    .filter(fits)
+    .map((node) => node.description?.hostname ?? node.id)
+  if (names.length > 0) {
+    const problem = `each of its builders (${names.join(', ')}) is down, has a full disk, or needs an upgrade`
+    throw failedPrecondition('no-build-node', `${refusal}: ${problem}; ${advice}`)
+  }
+  const kind = place.workersOnly ? 'worker may build, and --workers-only excludes the managers' : 'node may build'
+  throw failedPrecondition('no-builder', `${refusal}: no ${architecture} ${kind}; ${advice}`)
+}
+
+function chooseArchitecture(view: ReadView, place: BuildPlace, { regular, substitutes }: Builders): string {
+  const [, named] = place.spec.platform.split('/')
+  if (named !== undefined) return imageArchitecture(named)
+  const ofService = nodesForService(view, place.service)
+  const nodes = Map.groupBy(ofService.length > 0 ? ofService : view.list('node'), architectureOf)
+  const [best = ''] = sortByPreference(
+    [...nodes.keys()],
+    [
+      // The service's data may be on such a node.
+      (name) => name === place.architecture,
+      (name) => regular.some((node) => architectureOf(node) === name),
+      (name) => substitutes.some((node) => architectureOf(node) === name),
+      (name) => nodes.get(name)?.length ?? 0,
+    ],
+  )
+  return best
+}
+
+/** Returns the stacks that run an image which no node may build again. */
+export function listMissingBuilders(view: ReadView): readonly MissingBuilder[] {
+  const stacks = new Set([...view.list('releaseImages')].map(({ stack }) => stack))
+  return [...stacks].flatMap((stack) => findMissingBuilder(view, stack) ?? [])
+}
+
+function findMissingBuilder(view: ReadView, stack: string): MissingBuilder | undefined {
+  const isRunning = (service: string, image: string): boolean =>
+    imagesIn(view.byName('service', service)[0]?.spec?.task)[0] === image
+  for (const { id, builds } of imagesOfStack(view, stack)) {
+    const running = builds.filter(({ service, image }) => isRunning(service, image))
+    if (running.length === 0) continue
+    const user = findDeployer(view, view.get('release', id)?.deployerId ?? '')
+    const workersOnly = user !== undefined && inStack(view, user, stack).spec?.workersOnly === true
+    const { regular, substitutes } = listBuilders(view, { stack, workersOnly })
+    const architectures = new Set([...regular, ...substitutes].map(architectureOf))
+    const build = running.find(({ architecture }) => !architectures.has(architecture))
+    return build && { stack, service: build.service, architecture: build.architecture }
+  }
+  return undefined
+}

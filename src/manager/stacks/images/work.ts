@@ -1,0 +1,143 @@
+/** Hands out the steps for a release's images, one at a time: each build, and then the delivery. Stores their results. */
+import { hash } from 'node:crypto'
+import type {
+  BuildStep,
+  ImageResult,
+  ImageStep,
+  ImageStepRequest,
+  ImageWork,
+  OpenImageWork,
+} from '../../../../proto/gen/builds.ts'
+import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
+import { ADMIN, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
+import { toUploadScope } from '../../../shared/base/built-images.ts'
+import { permissionDenied } from '../../../shared/base/errors.ts'
+import { AUTHORS_LEVEL, OLDEST_LEVEL } from '../../../shared/base/feature-level.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
+import { chooseBuildNode, type BuildPlace } from './builders.ts'
+import { planDelivery } from './delivery.ts'
+import { endImages, imagesOfStack } from './images.ts'
+import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
+
+/** Returns `ImageWork.key`. The time tells a release from one of a removed stack with the same name. */
+export const toWorkKey = ({ id, meta }: ReleaseImages): string =>
+  hash('sha256', `${id} ${meta?.createdAtMs ?? 0}`).slice(0, 32)
+
+export function findOpenWork(view: ReadView): OpenImageWork {
+  const open = [...view.list('releaseImages')].filter(({ ended }) => !ended)
+  return { works: open.map((images) => ({ releaseId: images.id, key: toWorkKey(images) })) }
+}
+
+function findOpenImages(view: ReadView, { releaseId, key }: ImageWork): ReleaseImages | undefined {
+  const images = view.get('releaseImages', releaseId)
+  if (images === undefined || images.ended) return undefined
+  return toWorkKey(images) === key ? images : undefined
+}
+
+/**
+ * Returns the first build without an image, and records its node. After the builds it returns the delivery, and no step
+ * once the work has ended.
+ *
+ * @throws permission-denied `not-granted` if the release's user may no longer deploy; the errors of `chooseBuildNode`
+ */
+export function startNextStep(view: WriteView, request: ImageStepRequest, leaderId: string): ImageStep {
+  const images = findOpenImages(view, request)
+  if (images === undefined) return {}
+  const build = images.builds.find(({ image }) => image === '')
+  if (build?.spec === undefined) return { step: { $case: 'delivery', value: planDelivery(view, images.id) } }
+  const attempt = { failedNodeIds: request.failedNodeIds, leaderId }
+  return { step: { $case: 'build', value: assignBuild(view, images, { ...build, spec: build.spec }, attempt) } }
+}
+
+function assignBuild(
+  view: WriteView,
+  images: ReleaseImages,
+  build: ImageBuild & { readonly spec: BuildSpec },
+  attempt: Pick<BuildPlace, 'failedNodeIds' | 'leaderId'>,
+): BuildStep {
+  const { id, stack } = images
+  const { spec, key, author = ADMIN } = build
+  const deployer = requireDeployer(view, images)
+  const service = view.get('releaseContent', id)?.services.find(({ name }) => name === build.service)?.spec
+  const node = chooseBuildNode(view, {
+    ...attempt,
+    ...readEarlierBuilds(view, stack, build.name),
+    stack,
+    spec,
+    service,
+    workersOnly: deployer?.spec?.workersOnly === true,
+    // An older node would look for a deployer's files among those of the admins.
+    level: author === ADMIN ? OLDEST_LEVEL : AUTHORS_LEVEL,
+  })
+  if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
+  return {
+    stack,
+    spec,
+    key,
+    node,
+    deployer,
+    uploadScope: toUploadScope(stack, author),
+    hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),
+    knownBases: listKnownBases(view, stack, deployer?.id ?? ADMIN),
+    keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
+    architecture: architectureOf(node),
+  }
+}
+
+function readEarlierBuilds(
+  view: ReadView,
+  stack: string,
+  name: string,
+): Pick<BuildPlace, 'cacheNodeIds' | 'architecture'> {
+  const builds = imagesOfStack(view, stack).flatMap((each) => each.builds)
+  const ofImage = builds.filter((build) => build.name === name)
+  // The stack's other images often share base images and steps with this one.
+  const others = builds.filter((build) => build.name !== name)
+  return {
+    cacheNodeIds: [...ofImage, ...others].map(({ nodeId }) => nodeId).filter((nodeId) => nodeId !== ''),
+    architecture: ofImage.find(({ image }) => image !== '')?.architecture ?? '',
+  }
+}
+
+/** Returns the newest version of each base image in this user's builds. Those of others may have needed their login. */
+function listKnownBases(view: ReadView, stack: string, deployerId: string): BuildStep['knownBases'] {
+  const own = imagesOfStack(view, stack).filter(({ id }) => view.get('release', id)?.deployerId === deployerId)
+  const oldestFirst = own.toReversed().flatMap(({ builds }) => builds)
+  return Object.fromEntries(oldestFirst.flatMap(({ bases }) => Object.entries(bases)))
+}
+
+/** Returns the release's user with its present rights in the stack, or undefined for an admin. */
+function requireDeployer(view: ReadView, { id, stack }: ReleaseImages): StoredUser | undefined {
+  const release = view.get('release', id)
+  if (release === undefined || release.deployerId === ADMIN) return undefined
+  const user = findDeployer(view, release.deployerId)
+  if (user !== undefined && mayDeploy(user, stack)) return inStack(view, user, stack)
+  throw permissionDenied('not-granted', `user ${release.user} may no longer deploy the stack ${stack}`)
+}
+
+/** Does nothing if the work has ended meanwhile. */
+export function recordResult(view: WriteView, { result, ...work }: ImageResult): void {
+  const images = findOpenImages(view, work)
+  if (images === undefined || result === undefined) return
+  switch (result.$case) {
+    case 'built':
+      recordBuild(view, images, result.value)
+      break
+    case 'delivered':
+      view.update('releaseImages', { ...images, ended: true })
+      break
+    case 'error':
+      endImages(view, images.id, result.value)
+  }
+}
+
+/** A build reports its base images before it runs. With its image, the store forgets the spec and the secrets in it. */
+function recordBuild(view: WriteView, images: ReleaseImages, { key, image, architecture, bases }: ImageBuild): void {
+  if (image === '') updateBuild(view, images, key, { bases })
+  else updateBuild(view, images, key, { image, architecture, bases, spec: undefined })
+}
+
+function updateBuild(view: WriteView, images: ReleaseImages, key: string, change: Partial<ImageBuild>): void {
+  const builds = images.builds.map((build) => (build.key === key ? { ...build, ...change } : build))
+  view.update('releaseImages', { ...images, builds })
+}

@@ -1,0 +1,217 @@
+/**
+ * Keeps a release from giving its user's rights to what another user has chosen: a variable, an image, a mount, or the
+ * data of a secret or config. docs/design/access.md explains the rules.
+ */
+import {
+  ReleaseState,
+  type Config,
+  type ReleaseService,
+  type ServiceSpec,
+  type SpecAuthors,
+} from '../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import {
+  ADMIN,
+  formatAuthor,
+  hasDeployers,
+  imagesIn,
+  inheritAuthors,
+  isAdminsSpec,
+} from '../../../shared/access/index.ts'
+import { listKeptPaths, mayAuthorReach, mayAuthorRun, nameOf, readAuthors } from '../../../shared/access/index.ts'
+import { stackAccountId, UNKNOWN_AUTHOR, withAuthors } from '../../../shared/access/index.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
+import { toAuthorField } from '../../control/authors.ts'
+import { requireTrustedVariables } from '../../control/variables.ts'
+import type { ReadView } from '../../store/index.ts'
+import type { Draft } from './draft.ts'
+import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from './plan-files.ts'
+import type { ServicePlan } from './plan-services.ts'
+import { contentOf, isWrite, releaseId } from './records.ts'
+
+type Written = ReleaseService & { readonly spec: ServiceSpec }
+
+interface AuthorCheck {
+  readonly draft: Draft
+  readonly wanted: WantedStack
+  readonly plan: ServicePlan
+  /** 0 for a deployment. */
+  readonly rollbackTo: number
+}
+
+/** A part of a service whose author has fewer rights than the service. */
+interface Influence {
+  readonly author: string
+  /** Such as `its image app:1`. */
+  readonly part: string
+}
+
+/**
+ * Asks the user about each service that has more rights than one of its authors. Returns the plan's services with their
+ * authors. A confirmed part becomes the user's own, so nobody is asked twice.
+ *
+ * @throws failed-precondition `deployer-variables`
+ */
+export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
+  const { draft, plan } = check
+  const names = new Set(plan.steps.filter(isWrite).map(({ name }) => name))
+  const isWritten = (entry: ReleaseService): entry is Written => entry.spec !== undefined && names.has(entry.name)
+  if (!draft.isRollback) checkVariables(draft, plan.services.filter(isWritten))
+  return plan.services.map((entry) => (isWritten(entry) ? { ...entry, spec: checkService(check, entry) } : entry))
+}
+
+/** A stack's account has only the rights that all its deployers have, so none of them gains by a release from git. */
+function mayGain({ writer: { deployerId, stack } }: Draft, author: string): boolean {
+  return author !== deployerId && deployerId !== stackAccountId(stack)
+}
+
+/**
+ * In an admin's deployment, a variable can choose what no spec shows, such as a base image or a file of the admin's
+ * machine. So it needs confirmed variables, whatever the result is.
+ */
+function checkVariables(draft: Draft, written: readonly Written[]): void {
+  const { view, stack, deployerId } = draft.writer
+  if (deployerId === ADMIN) {
+    adoptDeployedVariables(draft)
+    requireTrustedVariables(view, stack)
+    return
+  }
+  const isTrusted = (author: string): boolean =>
+    !mayGain(draft, author) || written.every(({ spec }) => mayAuthorReach(view, author, spec))
+  requireTrustedVariables(view, stack, isTrusted)
+}
+
+/** Before level 8, deployers could set the variables of a `--git-admin` stack. Those with which it runs count as confirmed. */
+function adoptDeployedVariables(draft: Draft): void {
+  const { view, stack } = draft.writer
+  const variables = view.get('stackVariables', stack)
+  if (variables?.meta === undefined || variables.changedByDeployers.length === 0) return
+  if (view.get('gitSource', stack)?.adminRights !== true) return
+  const { version, updatedAtMs } = variables.meta
+  if (!wasDeployedSince(view, stack, updatedAtMs)) return
+  draft.prepare('variables', (actor) => {
+    const current = actor.view.get('stackVariables', stack)
+    if (current?.meta?.version === version)
+      actor.view.update('stackVariables', { ...current, changedByDeployers: [], authors: {} })
+  })
+}
+
+function wasDeployedSince(view: ReadView, stack: string, sinceMs: number): boolean {
+  const branch = view.get('gitSource', stack)?.branches.find((each) => each.stack === stack)
+  const release = view.get('release', releaseId(stack, branch?.release ?? 0))
+  if (release?.deployerId !== ADMIN || release.state !== ReleaseState.COMPLETE) return false
+  return (release.meta?.createdAtMs ?? 0) > sinceMs
+}
+
+function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
+  const { draft } = check
+  const { view, deployerId } = draft.writer
+  const { name, spec } = entry
+  const basis = findBasis(check, entry)
+  const authors = findAuthors(check, entry, basis)
+  const paths = listKeptPaths(basis, spec)
+  const [image = ''] = (imagesIn(spec.task)[0] ?? '').split('@')
+  const ofImage = authors.image.filter((author) => mayGain(draft, author) && !mayAuthorRun(view, author, spec))
+  const ofPaths = authors.paths.filter((author) => mayGain(draft, author) && !mayAuthorReach(view, author, spec))
+  const references = draft.isRollback ? listRedirectedReferences(draft, spec, basis) : []
+  askAbout(draft, name, [
+    ...ofImage.map((author) => ({ author, part: `its image ${image}` })),
+    ...ofPaths.flatMap((author) => paths.map((path) => ({ author, part: `its mount of ${path}` }))),
+    ...ofImage.flatMap((author) => references.map((part) => ({ author, part }))),
+    ...FILE_KINDS.flatMap((kind) => checkFiles(check, kind, spec, basis)),
+  ])
+  return withAuthors(view, spec, deployerId, {
+    image: authors.image.filter((author) => !ofImage.includes(author)),
+    paths: authors.paths.filter((author) => !ofPaths.includes(author)),
+  })
+}
+
+/** Returns the stored spec from which the new one has taken parts. A step of `pre_start` takes those of its service. */
+function findBasis({ draft, plan, rollbackTo }: AuthorCheck, { name, preStartOf }: Written): ServiceSpec | undefined {
+  const { view, stack } = draft.writer
+  if (!draft.isRollback) return plan.services.find((each) => each.name === (preStartOf || name))?.before
+  return contentOf(view, { id: releaseId(stack, rollbackTo) }).services.find((each) => each.name === name)?.spec
+}
+
+function findAuthors({ draft, plan }: AuthorCheck, { spec }: Written, basis: ServiceSpec | undefined): SpecAuthors {
+  const { view, deployerId } = draft.writer
+  if (draft.isRollback) return spec.authors ?? readAuthors(view, basis)
+  const inherited = inheritAuthors(view, deployerId, basis, spec)
+  const [image] = imagesIn(spec.task)
+  const build = plan.builds.find((each) => each.name === image || each.image === image)
+  if (build === undefined) return inherited
+  return { ...inherited, image: build.author === undefined ? [] : [build.author] }
+}
+
+/** A rollback finds secrets and networks by their names and paths. These may lead out of the stack by now. */
+function listRedirectedReferences(
+  { writer: { view, stack } }: Draft,
+  spec: ServiceSpec,
+  basis: ServiceSpec | undefined,
+): readonly string[] {
+  const listIds = (of: ServiceSpec | undefined): readonly string[] => [
+    ...referencesOf('secret', of).map(({ objectId }) => objectId),
+    ...(of?.task?.networks ?? []).map(({ target }) => target),
+  ]
+  return listIds(spec)
+    .filter((id) => !listIds(basis).includes(id))
+    .flatMap((id) => view.get('secret', id) ?? view.get('network', id) ?? [])
+    .filter((object) => ownerOf(object.spec?.annotations?.labels) !== stack)
+    .map((object) => `a name that now leads to ${nameOf(object)}, which does not belong to ${stack}`)
+}
+
+/** Checks the stack's files whose data the request does not bring: external ones, kept ones, and all of a rollback. */
+function checkFiles(
+  { draft, wanted }: AuthorCheck,
+  kind: PayloadKind,
+  spec: ServiceSpec,
+  basis: ServiceSpec | undefined,
+): readonly Influence[] {
+  const { view, stack } = draft.writer
+  const sent = new Set((kind === 'secret' ? wanted.secrets : wanted.configs).map((each) => nameOf({ spec: each })))
+  const external = kind === 'secret' ? wanted.externalSecrets : wanted.externalConfigs
+  const files = referencesOf(kind, spec)
+    .flatMap(({ objectId }) => view.get(kind, objectId) ?? [])
+    .filter((file) => ownerOf(file.spec?.annotations?.labels) === stack)
+    .filter((file) => external.includes(nameOf(file)) || !sent.has(baseNameOf(file)))
+  const influences: Influence[] = []
+  for (const [author, own] of Map.groupBy(files, (file) => file.author ?? assumeAuthor(draft, kind, file, basis))) {
+    if (!mayGain(draft, author) || mayAuthorReach(view, author, spec)) continue
+    for (const file of own) {
+      influences.push({ author, part: `the content of its ${kind} ${nameOf(file)}` })
+      adoptFile(draft, kind, file)
+    }
+  }
+  return influences
+}
+
+/** In a stack with deployers, a file without an author is a deployer's, unless an admin's service has it already. */
+function assumeAuthor(
+  { writer: { view, stack } }: Draft,
+  kind: PayloadKind,
+  file: Config,
+  basis: ServiceSpec | undefined,
+): string {
+  if (!hasDeployers(view, stack)) return ADMIN
+  const isMounted = referencesOf(kind, basis).some(({ objectId }) => objectId === file.id)
+  return basis !== undefined && isMounted && isAdminsSpec(view, basis) ? ADMIN : UNKNOWN_AUTHOR
+}
+
+/** Like every preparation, this is stored only after the user has confirmed all questions. */
+function adoptFile(draft: Draft, kind: PayloadKind, file: Config): void {
+  draft.prepare(`${kind} ${nameOf(file)}`, ({ view }) => {
+    const current = view.get(kind, file.id)
+    if (current !== undefined)
+      view.update(kind, { ...current, ...toAuthorField(view, current.spec?.annotations, draft.writer.deployerId) })
+  })
+}
+
+function askAbout({ writer, questions }: Draft, service: string, influences: readonly Influence[]): void {
+  if (influences.length === 0) return
+  const clauses = [...Map.groupBy(influences, ({ author }) => author)].map(([author, own]) => {
+    const verb = author === UNKNOWN_AUTHOR ? 'may have chosen' : 'has chosen'
+    return `${formatAuthor(writer.view, author)} ${verb} ${own.map(({ part }) => part).join(' and ')}`
+  })
+  const Text = `${service} would have more rights than its authors: ${clauses.join('; ')}`
+  questions.push({ ID: `trust-deployer:${service}`, Text })
+}

@@ -1,0 +1,72 @@
+/** Lets an admin's release take the names and ports that deployers of other stacks have used first. */
+import { PublishMode, type PortConfig, type ReleaseService, type Service } from '../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import { hasDeployers, isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
+import { nextSpecVersion } from '../../service-state.ts'
+import { removeService, writeService } from '../../service-versions.ts'
+import type { WriteView } from '../../store/index.ts'
+import type { Draft } from './draft.ts'
+
+/**
+ * Takes the names and ports that the release needs from the deployers of other stacks. The admin must agree, because a
+ * mistaken port would stop a colleague's service. While the release runs, deployers cannot take them again.
+ */
+export function planTakeovers(draft: Draft, { services, networks }: WantedStack): void {
+  takeFromServices(draft, services)
+  const { view, stack } = draft.writer
+  for (const { id, spec } of networks.flatMap((each) => view.byName('network', nameOf({ spec: each })))) {
+    const Name = nameOf({ spec })
+    const owner = ownerOf(spec?.annotations?.labels)
+    if (!stack.startsWith(`${owner}_`) || !hasDeployers(view, owner)) continue
+    // Its tasks know it by its id, so they keep running.
+    const name = `${owner}_${id}`
+    const Text = `the network ${Name} of the stack ${owner} has the name that ${stack} needs. It would be renamed to ${name} at once`
+    draft.questions.push({ ID: `take-from:${Name}`, Text })
+    draft.prepare(`network ${Name}`, (actor) => {
+      const network = actor.view.get('network', id)
+      const annotations = { name, labels: spec?.annotations?.labels ?? {} }
+      if (network?.spec) actor.view.update('network', { ...network, spec: { ...network.spec, annotations } })
+    })
+  }
+}
+
+function takeFromServices(draft: Draft, wanted: readonly ReleaseService[]): void {
+  const { view, stack, user, nowMs } = draft.writer
+  const ports = wanted.flatMap(({ spec }) => spec?.endpoint?.ports ?? [])
+  const isWanted = ({ protocol, publishedPort, mode }: PortConfig): boolean =>
+    publishedPort !== 0 &&
+    ports.some(
+      (each) =>
+        each.protocol === protocol &&
+        each.publishedPort === publishedPort &&
+        (each.mode !== PublishMode.HOST || mode !== PublishMode.HOST),
+    )
+  for (const { id, spec } of [...view.list('service')]) {
+    const Name = nameOf({ spec })
+    const owner = ownerOf(spec?.annotations?.labels)
+    const hasName = wanted.some(({ name }) => name === Name)
+    const lost = new Set(spec?.endpoint?.ports.filter(isWanted).map(({ publishedPort }) => publishedPort))
+    if (!isDeployersSpec(spec) || owner === stack || !(hasName || lost.size > 0)) continue
+    const what = hasName ? 'name' : `port ${[...lost].join(', ')}`
+    const Text = `the service ${Name} of the stack ${owner} has the ${what} that ${stack} needs. It would ${hasName ? 'be removed' : 'lose it'} at once, also if this release fails`
+    draft.questions.push({ ID: `take-from:${Name}`, Text })
+    const change = { cause: `gave the ${what} to the stack ${stack}`, user: user || undefined, atMs: nowMs }
+    draft.prepare(`service ${Name}`, (actor) => {
+      const service = actor.view.get('service', id)
+      if (service !== undefined && hasName) removeService(actor.view, id)
+      else if (service !== undefined) writeService(actor.view, withoutPorts(actor.view, service, isWanted), change)
+    })
+  }
+}
+
+function withoutPorts(view: WriteView, service: Service, isLost: (port: PortConfig) => boolean): Service {
+  const without = <T extends { readonly ports: readonly PortConfig[] }>(endpoint: T | undefined): T | undefined =>
+    endpoint && { ...endpoint, ports: endpoint.ports.filter((port) => !isLost(port)) }
+  // A failed update returns to the previous spec without a check.
+  const [spec, previousSpec] = [service.spec, service.previousSpec].map(
+    (each) => each && { ...each, endpoint: without(each.endpoint) },
+  )
+  const specVersion = nextSpecVersion(service, view.index)
+  return { ...service, spec, previousSpec, specVersion, endpoint: without(service.endpoint) }
+}

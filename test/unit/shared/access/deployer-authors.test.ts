@@ -1,0 +1,107 @@
+/** An action has the lowest rights among its authors. deployer-canaries.test.ts looks for further cases. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../proto/gen/control.ts'
+import { GitSource } from '../../../../proto/gen/objects.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
+import type { ReleasePlan } from '../../../../src/shared/api-types/releases.ts'
+import { IMAGE_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
+import { ANNS_FOLDER, Team, toChangedRequest } from './team.ts'
+
+const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
+const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
+  toChangedRequest({ services: { web: { secret, ...sketch } } }, { externalSecrets: [`shop_${secret}`] })
+const questionsOf = ({ Questions }: ReleasePlan): string => Questions.map(({ Text }) => Text).join()
+const confirmed = ['trust-deployer:shop_web']
+
+test("a label on a deployer's secret does not lead an admin's rollback to the secret of another stack", async () => {
+  const team = await Team.start()
+  await team.createSecret('mallory', 'shop_key', { 'essaim.stack.file': 'bank_pw' })
+  for (const request of [withSecret('key'), web()]) await team.as('mallory', (scene) => scene.deploy(request))
+  await team.scene.deploy(toRollback(1))
+  assert.equal(containerOf(team.scene.service('shop_web')?.spec)?.secrets[0]?.objectName, 'shop_key')
+})
+
+test("a name in a deployer's release does not lead an admin's rollback into a later stack", async () => {
+  const team = await Team.start()
+  await team.createSecret('mallory', 'shop_eu_key')
+  for (const request of [withSecret('eu_key'), web()]) await team.as('mallory', (scene) => scene.deploy(request))
+  await team.as('mallory', (scene) =>
+    scene.ask(ControlService.removeSecret, { reference: 'shop_eu_key', force: false }),
+  )
+  await team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
+  await assert.rejects(team.scene.begin(toRollback(1)), { code: 'not-confirmed', message: /now leads to shop_eu_key/ })
+})
+
+test("an admin's deployment needs confirmed variables, also if the deployer has removed them again", async () => {
+  const team = await Team.start()
+  const refusal = { code: 'deployer-variables', message: /^user mallory has changed .*: PORT\./ }
+  await team.scene.deploy(web())
+  await team.setVariables('mallory', { PORT: '02222' })
+  await assert.rejects(team.scene.plan(web({ port: 2222 })), refusal)
+  await team.scene.plan(toRollback(1))
+  await team.setVariables('mallory', {}, ['PORT'])
+  await assert.rejects(team.scene.plan(web({ port: 2222 })), refusal)
+  await team.setVariables('admin', {}, ['PORT'])
+  await team.scene.plan(web({ port: 2222 }))
+})
+
+test("deployers share variables, but not with a service that needs a colleague's grant", async () => {
+  const team = await Team.start()
+  await team.setVariables('mallory', { RUN: 'id' })
+  await team.as('ann', (scene) => scene.plan(web()))
+  const planWithFolder = () => team.as('ann', (scene) => scene.plan(web({ folder: ANNS_FOLDER })))
+  await assert.rejects(planWithFolder(), { code: 'deployer-variables' })
+  await team.setVariables('ann', { RUN: 'id' })
+  await planWithFolder()
+})
+
+test("a deployer's image keeps its author through an admin's deployments, until the admin confirms it once", async () => {
+  const team = await Team.start()
+  const kept = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' } }
+  await team.as('mallory', (scene) => scene.deploy(web(kept)))
+  await team.scene.deploy(web(kept))
+  assert.match(
+    questionsOf(await team.scene.plan(web({ ...kept, folder: '/etc' }))),
+    /user mallory has chosen its image app:mallory/,
+  )
+  await team.scene.deploy({ ...web({ ...kept, folder: '/etc' }), confirmed })
+  assert.equal(questionsOf(await team.scene.plan(web({ ...kept, folder: '/root' }))), '')
+})
+
+test("a secret without an author counts as a deployer's, until an admin confirms it once", async () => {
+  const team = await Team.start()
+  await team.createSecret('admin', 'shop_key')
+  const request = withSecret('key', { folder: '/etc' })
+  assert.equal(questionsOf(await team.scene.plan(request)), '')
+  await team.forgetAuthors()
+  assert.match(
+    questionsOf(await team.scene.plan(request)),
+    /a deployer may have chosen the content of its secret shop_key/,
+  )
+  await team.scene.deploy({ ...request, confirmed })
+  await team.scene.remove('shop_web')
+  assert.equal(questionsOf(await team.scene.plan(request)), '')
+})
+
+test('after the upgrade, a stack with --git-admin deploys again with what it runs, without a question', async () => {
+  const team = await Team.start()
+  const version = (image: string) => withSecret('key', { image, folder: '/etc' })
+  await team.createSecret('admin', 'shop_key')
+  await team.scene.deploy(version('app:1'))
+  await team.setVariables('mallory', { COLOUR: 'red' })
+  await team.forgetAuthors()
+  const source = GitSource.create({ id: 'shop', adminRights: true, branches: [{ stack: 'shop', release: 2 }] })
+  await team.scene.write((view) => view.create('gitSource', source))
+  await assert.rejects(team.scene.plan(version('app:2')), { code: 'deployer-variables' })
+  // An earlier build has made this release from git with the variable.
+  await team.scene.run(1_000)
+  await team.scene.write((view) => {
+    view.create('release', { ...view.get('release', 'shop/1')!, id: 'shop/2', number: 2, meta: undefined })
+    view.create('releaseContent', { ...view.get('releaseContent', 'shop/1')!, id: 'shop/2', meta: undefined })
+  })
+  assert.equal((await team.scene.deploy(version('app:2'))).State, 'complete')
+  assert.deepEqual(team.scene.view.get('stackVariables', 'shop')?.changedByDeployers, [])
+  await assert.rejects(team.setVariables('mallory', { COLOUR: 'blue' }), { code: 'not-granted' })
+})

@@ -1,0 +1,186 @@
+/**
+ * An admin and two deployers act in any order, and nobody answers a question with yes. All that mallory writes is a
+ * canary: it has her name in it. No service may ever have both a canary and something that she could not reach herself.
+ *
+ * ESSAIM_TEST_ROUNDS sets the number of sequences.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { ImageWork } from '../../../../proto/gen/builds.ts'
+import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
+import { Mount, MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
+import { EssaimError } from '../../../../src/shared/base/errors.ts'
+import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { toRollback } from '../../../sim/release-scene.ts'
+import { ANNS_FOLDER, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
+
+const ROUNDS = Number(process.env['ESSAIM_TEST_ROUNDS'] ?? 40)
+const PLACEHOLDER = 'build.invalid/shop/web'
+/** What the path `./mallory` of a project becomes if the service already has this volume. */
+const PLANTED_VOLUME = Mount.create({ type: MountType.VOLUME, source: 'shop_dir-mallory', target: '/start' })
+
+const member = fc.constantFrom<Member>('admin', 'mallory', 'admin', 'mallory', 'ann')
+const ownSecret = fc.constantFrom('shop_key', 'shop_key_v2', 'shop_eu_key')
+const project = fc.record({
+  image: fc.constantFrom('named', 'kept', 'built'),
+  /** The best folder that its user may mount. */
+  hasFolder: fc.boolean(),
+  hasPath: fc.boolean(),
+  secret: fc.oneof(fc.constant('none'), fc.constantFrom('sent', 'kept', 'bank_pw'), ownSecret),
+})
+type Project = typeof project extends fc.Arbitrary<infer T> ? T : never
+
+const kind = <K extends string>(name: K) => fc.constant(name)
+const action = fc.oneof(
+  { weight: 8, arbitrary: fc.record({ kind: kind('deploy'), member, project, isRaced: fc.boolean() }) },
+  { weight: 2, arbitrary: fc.record({ kind: kind('docker stack deploy'), member, project }) },
+  { weight: 4, arbitrary: fc.record({ kind: kind('rollback'), member, back: fc.integer({ min: 1, max: 3 }) }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({
+      kind: kind('replace secret'),
+      member,
+      name: ownSecret,
+      label: fc.constantFrom('shop_key', 'bank_pw'),
+    }),
+  },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      kind: fc.constantFrom('set variable', 'service rollback', 'service rm', 'create shop_eu', 'upgrade'),
+      member,
+    }),
+  },
+)
+type Action = typeof action extends fc.Arbitrary<infer T> ? T : never
+
+/** Returns the request as the member's client makes it. Honest clients take the image and the paths of the running service. */
+function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath, secret }: Project): ReleaseRequest {
+  const running = containerOf(scene.service('shop_web')?.spec)
+  const honestImages = { named: 'app:1', kept: running?.image ?? 'app:1', built: PLACEHOLDER }
+  const hostileImages = { named: 'app:mallory', kept: 'mallory.invalid/app:1', built: PLACEHOLDER }
+  const isPlanted =
+    user === 'mallory' || running?.mounts.some(({ source }) => source === PLANTED_VOLUME.source) === true
+  const web = {
+    image: (user === 'mallory' ? hostileImages : honestImages)[image],
+    labels: { [IMAGE_LABEL]: 'app:1' },
+    args: Object.values(scene.view.get('stackVariables', 'shop')?.values ?? {}),
+    replicas: 0,
+    ...(hasFolder && { folder: { admin: '/etc', ann: ANNS_FOLDER, mallory: '' }[user] }),
+    ...(secret !== 'none' && { secret: 'key' }),
+  }
+  const stack = {
+    services: { web },
+    ...(secret === 'sent' && { secrets: { key: user } }),
+    ...(image === 'built' && { build: { name: PLACEHOLDER, context: 'same' } }),
+  }
+  const externalSecrets = secret.includes('_') ? [secret] : []
+  return toChangedRequest(stack, { externalSecrets, keptSecrets: secret === 'kept' ? ['shop_key'] : [] }, (spec) => {
+    const { secrets, mounts } = containerOf(spec)!
+    return withContainer(spec, {
+      secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
+      mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
+    })
+  })
+}
+
+/** Stands in for the build node. Its result is named after the user, who has chosen the base image. */
+async function release(team: Team, user: Member, request: ReleaseRequest): Promise<void> {
+  const { scene } = team
+  const begun = await team.as(user, () => scene.begin(request))
+  const releaseId = `shop/${begun.Number}`
+  const build = scene.view.get('releaseImages', releaseId)?.builds.find(({ image }) => image === '')
+  if (build !== undefined) {
+    const work = await scene.ask<ImageWork>(ControlService.getImageWork, { releaseId, key: '', failedNodeIds: [] })
+    const value = { ...build, image: `${PLACEHOLDER}:${user}`, architecture: 'amd64' }
+    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'built', value } })
+    await scene.ask(ControlService.recordImageResult, { ...work, result: { $case: 'delivered', value: true } })
+  }
+  await scene.end(begun)
+}
+
+async function perform(team: Team, step: Action): Promise<unknown> {
+  const { scene } = team
+  const user = step.member
+  switch (step.kind) {
+    case 'deploy': {
+      const request = toDeployment(team, user, step.project)
+      const hasCanary = scene.view.get('stackVariables', 'shop')?.values['RUN'] === 'mallory'
+      if (step.isRaced && hasCanary) await team.setVariables('mallory', {}, ['RUN'])
+      return release(team, user, request)
+    }
+    case 'docker stack deploy': {
+      // Docker's client knows no variables of the stack, no builds and no relative paths.
+      const request = toDeployment(team, user, { ...step.project, image: 'kept', hasPath: false, secret: 'none' })
+      const spec = withContainer(wantedBy(request).services[0]!.spec!, { args: [] })
+      await team.as(user, () => scene.update('shop_web', () => spec))
+      return scene.run(7_000)
+    }
+    case 'rollback':
+      return release(team, user, toRollback(Math.max(1, ((await scene.history())[0]?.Number ?? 0) - step.back)))
+    case 'replace secret':
+      await removeSecret(team, user, step.name)
+      return team.createSecret(user, step.name, { [STACK_LABEL]: 'shop', 'essaim.stack.file': step.label })
+    case 'set variable':
+      return team.setVariables(user, { RUN: user })
+    case 'service rollback': {
+      const version = scene.service('shop_web')?.meta?.version ?? 0
+      const request = UpdateServiceRequest.create({ reference: 'shop_web', version, rollback: true })
+      return team.as(user, () => scene.ask(ControlService.updateService, request))
+    }
+    case 'service rm':
+      return team.as(user, () => scene.remove('shop_web'))
+    case 'create shop_eu':
+      await removeSecret(team, 'admin', 'shop_eu_key')
+      return team.createSecret('admin', 'shop_eu_key', { [STACK_LABEL]: 'shop_eu' })
+    case 'upgrade':
+      return team.forgetAuthors()
+  }
+}
+
+async function removeSecret(team: Team, user: Member, reference: string): Promise<void> {
+  if (team.scene.names('secret').includes(reference))
+    await team.as(user, (scene) => scene.ask(ControlService.removeSecret, { reference, force: false }))
+}
+
+/** @param knowsAuthors false after an upgrade. The cluster then cannot tell mallory's old objects from those of ann */
+function inspect({ scene }: Team, spec: ServiceSpec | undefined, knowsAuthors: boolean) {
+  const { image = '', args = [], mounts = [], secrets = [] } = containerOf(spec) ?? {}
+  const files = secrets.flatMap(({ objectId }) => scene.view.get('secret', objectId)?.spec ?? [])
+  const sources = mounts.map(({ source }) => source)
+  const contents = [image, ...args, ...sources, ...files.map(({ data }) => `secret of ${data.toString()}`)]
+  const folders = sources.filter((source) => source === '/etc' || (knowsAuthors && source === ANNS_FOLDER))
+  const foreign = files.filter(({ annotations }) => ownerOf(annotations?.labels) !== 'shop')
+  return {
+    canaries: contents.filter((text) => text.includes('mallory')),
+    treasures: [...folders, ...foreign.map(({ annotations }) => annotations?.name)],
+  }
+}
+
+test("nobody gains anything through another user's action, in whatever order they act", async () => {
+  const seen = new Set<string>()
+  const property = fc.asyncProperty(fc.array(action, { maxLength: 40, size: 'max' }), async (steps) => {
+    const team = await Team.start()
+    await team.createSecret('mallory', 'shop_key', { 'essaim.stack.file': 'bank_pw' })
+    await team.createSecret('mallory', 'shop_eu_key')
+    let knowsAuthors = true
+    for (const step of steps) {
+      await perform(team, step).catch((error: unknown) => {
+        if (!(error instanceof EssaimError) || error.class === 'internal') throw error
+        seen.add(error.code)
+      })
+      knowsAuthors &&= step.kind !== 'upgrade'
+      const { canaries, treasures } = inspect(team, team.scene.service('shop_web')?.spec, knowsAuthors)
+      assert.ok(canaries.length === 0 || treasures.length === 0, `${canaries.join()} has reached ${treasures.join()}`)
+      if (canaries.length > 0) seen.add('canary')
+      if (treasures.length > 0) seen.add('treasure')
+    }
+  })
+  await fc.assert(property, { numRuns: ROUNDS })
+  // A cluster that refused everything would pass too.
+  for (const outcome of ['canary', 'treasure', 'not-confirmed']) assert.ok(seen.has(outcome), outcome)
+})
