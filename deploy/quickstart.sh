@@ -8,8 +8,6 @@ cd "$(dirname "$(readlink -f "$0")")/.."
 step() { printf '\033[1m==>\033[0m %s\n' "$*"; }
 fail() { printf 'quickstart: %s\n' "$*" >&2; exit 1; }
 
-[ "$(id -u)" = 0 ] || fail 'run this script as root, because it creates namespaces and mounts: sudo deploy/quickstart.sh'
-
 # Maps each command to its Debian package.
 declare -A packages=([crun]=crun [conmon]=conmon [tini-static]=tini [haproxy]=haproxy [restic]=restic [rclone]=rclone [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [tar]=tar [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [xz]=xz-utils [bzip2]=bzip2)
 install_packages() {
@@ -35,6 +33,7 @@ build() {
 
 case "${1:-up}" in
   up | down | status | stop | start)
+    cause=$(deploy/hosts/check.sh 2>&1) || fail "$cause"
     install_packages
     scripts/install-modules.sh
     [ "${1:-up}" = up ] && build

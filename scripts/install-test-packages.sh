@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
 # Installs missing Debian packages for the tests: the programs that run containers, and other programs that tests
-# connect to.
+# connect to. `install-test-packages.sh only PROGRAM...` installs nothing but these programs.
 set -euo pipefail
+command -v apt-get >/dev/null || { echo 'nothing is installed, because this system has no apt-get' >&2; exit 1; }
+programs=/usr/local/lib/essaim-tests
 # Maps each command to its package.
 declare -A packages=(
   [crun]=crun [runc]=runc [conmon]=conmon [tini-static]=tini [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
@@ -10,7 +12,7 @@ declare -A packages=(
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
   [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client [wireguard-go]=wireguard-go [wg]=wireguard-tools [ufw]=ufw
-  [chromium]=chromium [sshd]=openssh-server
+  [ps]=procps [ssh-keygen]=openssh-client [chromium]=chromium [sshd]=openssh-server
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )
@@ -26,7 +28,7 @@ declare -A packages=(
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a
 # separate folder, so that only tests use them.
 from_debian_13() {
-  local path=$1 target=/usr/local/lib/essaim-tests/$2 state
+  local path=$1 target=$programs/$2 state
   shift 2
   [ ! -e "$target" ] || return 0
   echo "installing $*"
@@ -38,6 +40,43 @@ from_debian_13() {
     echo "$* could not be installed: tests of it are skipped" >&2
   rm -rf "$state"
 }
+# from_conda_forge PROGRAM PACKAGE: for programs that Debian does not have.
+from_conda_forge() {
+  [ ! -e "$programs/bin/$1" ] || return 0
+  command -v micromamba >/dev/null || { echo "install $1, or micromamba" >&2; return 0; }
+  echo "installing $2"
+  mkdir -p $programs/bin
+  micromamba create --quiet --yes --prefix "$programs/$1" --channel conda-forge "$2" >/dev/null
+  ln -sf "$programs/$1/bin/$1" $programs/bin/
+}
+from_this_system() {
+  [ $# -gt 0 ] || return 0
+  echo "installing $*"
+  apt-get update -qq || true
+  # Do not start services when their package is installed.
+  policy=/usr/sbin/policy-rc.d
+  if [ ! -e $policy ]; then
+    printf '#!/bin/sh\nexit 101\n' >$policy && chmod +x $policy
+    trap 'rm -f $policy' EXIT
+  fi
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}
+missing=()
+if [ "${1:-}" = only ]; then
+  for command in "${@:2}"; do
+    case $command in
+      # In Debian 12, the client comes only together with dockerd.
+      docker) from_debian_13 usr/bin/docker bin/docker docker-cli ;;
+      traefik) from_conda_forge traefik traefik=3.7.1 ;;
+      oauth2-proxy) from_conda_forge oauth2-proxy oauth2-proxy=7.15.1 ;;
+      weed) from_conda_forge weed seaweedfs ;;
+      gitea) from_conda_forge gitea gitea ;;
+      *) missing+=("${packages[$command]:-$command}") ;;
+    esac
+  done
+  from_this_system "${missing[@]}"
+  exit
+fi
 # Debian 12 has no packages for buildx and Compose 2.
 [ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
 # dockerd 26.1 for `npm run bench`.
@@ -51,7 +90,6 @@ done
 # HAProxy 3.0 with its libraries, for `npm run test:haproxy-3`.
 [ "${1:-}" != haproxy-3 ] || from_debian_13 usr haproxy-3/usr haproxy libc6 libcrypt1 libgcc-s1 libjemalloc2 liblua5.4-0 \
   libopentracing-c-wrapper0t64 libopentracing1 libpcre2-8-0 libssl3t64 libstdc++6 libzstd1 zlib1g
-missing=()
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")
 done
@@ -59,19 +97,7 @@ done
 [ -d /usr/lib/python3/dist-packages/docker ] || missing+=(python3-docker)
 # vagrant-libvirt has no command, so check for its documentation.
 [ "${1:-}" != vagrant ] || [ -d /usr/share/doc/vagrant-libvirt ] || missing+=(vagrant-libvirt)
+from_this_system "${missing[@]}"
 # test/long has no network either, and boots machines with systemd from this root.
-make_system() {
-  [ "${1:-}" != long ] || "$(dirname "$0")"/../test/kit/system-root.sh bookworm "${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}" >/dev/null ||
-    echo 'cannot create the root of a Debian system' >&2
-}
-[ ${#missing[@]} -gt 0 ] || { make_system "$@"; exit; }
-echo "installing ${missing[*]}"
-apt-get update -qq || true
-# Do not start services when their package is installed.
-policy=/usr/sbin/policy-rc.d
-if [ ! -e $policy ]; then
-  printf '#!/bin/sh\nexit 101\n' >$policy && chmod +x $policy
-  trap 'rm -f $policy' EXIT
-fi
-DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
-make_system "$@"
+[ "${1:-}" != long ] || "$(dirname "$0")"/../test/kit/system-root.sh bookworm "${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}" >/dev/null ||
+  echo 'cannot create the root of a Debian system' >&2

@@ -1,18 +1,43 @@
 #!/usr/bin/env bash
-# nightly.sh [STEP...]: runs the tests that take too long for every change, with new seeds. Needs root and some hours.
+# nightly.sh [STEP...]: runs the tests that take too long for every change, with new seeds. Needs root.
+# Each step can run alone. `--list` prints their names.
 #
 # SEED repeats a night. MINUTES (default 10) sets the length of the steps that could run for ever.
 # At the end, it prints the command that repeats each failure. docs/design/testing.md describes the steps.
 set -uo pipefail
+shopt -s extglob
 cd "$(dirname "$(readlink -f "$0")")/.."
-export PATH=$PWD/node_modules/.bin:$PATH CI=true ESSAIM_TEST_STRICT=1
+export PATH=$PWD/node_modules/.bin:$PATH CI=true
 seed=${SEED:-$((SRANDOM % 2000000000 + 1))}
 minutes=${MINUTES:-10}
 logs=out/nightly
 seeded="SEED=$seed ESSAIM_TEST_SEED=$seed"
 seeds() { echo "--seeds $seed..$((seed + $1 * minutes))"; }
 
-STEPS=(sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest long)
+run_tests='npm test -- --complete --no-repeat'
+
+STEPS=(
+  sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest-data slowest-stacks slowest-cluster
+  long-data long-replication long-stacks long-machines long-cluster
+)
+# Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
+step_of() {
+  case $1 in
+    test/long/*@(replicated|patroni)*) echo long-replication ;;
+    test/long/*@(backup|backrest|data|moves|restore|set-back|volume)*) echo long-data ;;
+    test/long/*@(machines|install|migrate)*) echo long-machines ;;
+    test/long/*@(dashboard|deployer|git|public|release)*) echo long-stacks ;;
+    test/long/*) echo long-cluster ;;
+    *@(backup|data|moves|restore|volume)*) echo slowest-data ;;
+    *@(command|dashboard|git|http|incidents|metrics|release|stack)*) echo slowest-stacks ;;
+    *) echo slowest-cluster ;;
+  esac
+}
+files_of() {
+  for file in $(grep '^test/' test/slowest.txt) test/long/*.test.ts; do
+    [ "$(step_of "$file")" != "$1" ] || printf '%s ' "$file"
+  done
+}
 # Prints the command of a step.
 command_of() {
   case $1 in
@@ -21,34 +46,28 @@ command_of() {
     fuzz) echo "test/kit/own-machine.sh fuzz-$seed npm run -s fuzz -- --all --seconds $((60 * minutes)) --seed $seed" ;;
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;
     chaos-replicated) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $minutes --seed $((seed + 1)) --driver replicated" ;;
-    seeded) echo "$seeded npm test -- $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
+    seeded) echo "$seeded $run_tests $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
-    escape-runc | apps | slowest) echo "$seeded npm test -- $1" ;;
-    long) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) npm test -- long" ;;
-    *) echo "unknown step '$1': ${STEPS[*]}" >&2; return 1 ;;
+    escape-runc | apps) echo "$seeded $run_tests $1" ;;
+    slowest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
+    long-*) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) $run_tests $(files_of "$1")" ;;
   esac
 }
 
+[ "${1:-}" != --list ] || { printf '%s\n' "${STEPS[@]}"; exit; }
 [ $# -gt 0 ] || set -- "${STEPS[@]}"
-for step in "$@"; do command_of "$step" >/dev/null || exit 1; done
-[ $UID -eq 0 ] || { echo 'the nightly tests need root' >&2; exit 1; }
-scripts/test.sh build || exit 1
-# Without an S3 server and a forge, the only tests with real ones would be skipped.
-for each in weed:seaweedfs gitea:gitea; do
-  programs=${XDG_CACHE_HOME:-$HOME/.cache}/essaim/${each#*:}
-  PATH=$PATH:$programs/bin
-  if [[ " $* " == *' long '* ]] && ! command -v "${each%:*}" >/dev/null; then
-    micromamba create --quiet --yes --prefix "$programs" --channel conda-forge "${each#*:}" ||
-      { echo "install ${each#*:}, or micromamba" >&2; exit 1; }
-  fi
+for step in "$@"; do
+  [[ " ${STEPS[*]} " == *" $step "* ]] || { echo "unknown step '$step': ${STEPS[*]}" >&2; exit 1; }
 done
-rm -rf $logs
+[ $UID -eq 0 ] || { echo 'the nightly tests need root' >&2; exit 1; }
+scripts/install-test-packages.sh && scripts/test.sh build || exit 1
 mkdir -p $logs
 echo "seed $seed"
 failed=()
 for step in "$@"; do
   printf '\n==> %s (at %d s)\n' "$step" $SECONDS
+  rm -rf "${logs:?}/$step"
   ESSAIM_TEST_LOGS=$PWD/$logs/$step bash -c "$(command_of "$step")" </dev/null 2>&1 | tee "$logs/$step.log" || failed+=("$step")
 done
 printf '\nseed %d ended after %d s; the logs are in %s\n' "$seed" $SECONDS $logs

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the HTTP ingress with HAProxy 3.0 of Debian 13. `npm test` uses the machine's own HAProxy.
+# Runs the tests of the HTTP ingress with HAProxy 3.0 of Debian 13. CI uses the machine's own HAProxy.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 scripts/install-test-packages.sh haproxy-3

@@ -14,9 +14,26 @@ permissions:
   contents: read
 
 jobs:
-  nightly:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 350
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(scripts/nightly.sh --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  nightly:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -26,13 +43,14 @@ jobs:
       # Traefik and the S3 server come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
       # The tests create namespaces, mounts and cgroups.
-      - run: sudo env "PATH=$PATH" "SEED=$SEED" npm run nightly
+      - run: sudo env "PATH=$PATH" "SEED=$SEED" npm run nightly -- "$STEP"
         env:
+          STEP: ${{ matrix.step }}
           SEED: ${{ inputs.seed }}
       - if: failure()
         run: sudo chown -R "$USER" out/nightly
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: nightly-logs
+          name: logs-${{ matrix.step }}
           path: out/nightly

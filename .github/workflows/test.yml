@@ -19,6 +19,8 @@ jobs:
           # The upgrade test builds an earlier commit.
           fetch-depth: 0
           persist-credentials: false
+      # Traefik comes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
       # The tests create namespaces, mounts and cgroups.
       - run: sudo env "PATH=$PATH" .ci/run
 

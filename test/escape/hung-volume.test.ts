@@ -36,7 +36,7 @@ function jobs(): number {
   const children = readdirSync(parent).flatMap((thread) =>
     readFileSync(`${parent}/${thread}/children`, 'utf8').split(' '),
   )
-  return children.filter((pid) => commandOf(pid).includes('file-jobs')).length
+  return children.filter((pid) => commandOf(pid).includes('file-job')).length
 }
 
 test('docker cp works on a remote volume, with the same errors as on a local one', async () => {

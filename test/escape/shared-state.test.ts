@@ -226,7 +226,7 @@ describe('a cached step is not reused', () => {
 describe('system check --images', () => {
   const check = (): ReturnType<typeof runCommand> =>
     runCommand(process.execPath, [
-      join(import.meta.dirname, '../../src/cli/main.ts'),
+      join(import.meta.dirname, '../../dist/essaim.cjs'),
       '-H',
       `unix://${host.daemon.socket}`,
       'system',

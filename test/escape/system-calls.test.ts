@@ -1,4 +1,5 @@
 /** A process in a container makes system calls that the default seccomp profile refuses. */
+// Needs: perl
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'

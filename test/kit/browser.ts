@@ -6,6 +6,7 @@
  *     const page = await browser.open(await dashboard.link())
  *     await page.goto(`${dashboard.origin}/#/services/web`)
  */
+// Needs: chromium
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { readFileSync } from 'node:fs'

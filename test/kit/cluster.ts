@@ -68,7 +68,7 @@ export function runCommand(
   })
 }
 
-/** See `Waiter`. Only scripts/test.sh needs the overtime: a file that is run by hand fails sooner without it. */
+/** See `Waiter`. Only the runner needs the overtime: a file that is run by hand fails sooner without it. */
 export const { eventually } = new Waiter(process.env['ESSAIM_TEST_OVERTIME'] !== undefined)
 
 export class TestHost {

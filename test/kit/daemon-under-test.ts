@@ -1,4 +1,4 @@
-/** Runs `essaimd` from the sources, with its own network namespace and folders. */
+/** Runs the built `essaimd`, with its own network namespace and folders. */
 import { execFile, execFileSync, spawn, type ChildProcess, type StdioOptions } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { endStrays, removeCgroups } from './strays.ts'
 const run = promisify(execFile)
 /** Time limit for stopping, so that a hanging daemon does not block later tests. */
 const STOP_TIMEOUT_MS = 60_000
-const MAIN = join(import.meta.dirname, '../../src/daemon/main.ts')
+const DIST = join(import.meta.dirname, '../../dist')
 
 /** A network namespace that simulates a machine. Its daemons share its ports and bridges. */
 export class Machine {
@@ -135,12 +135,12 @@ export class Daemon {
         `${listen}exec nsenter --net=/run/netns/${this.#machine.name} "$@"`,
         'sh',
         process.execPath,
-        MAIN,
+        join(DIST, 'essaimd.js'),
         ...this.ownFlags,
         ...host,
         ...flags,
       ],
-      { stdio, env: { ...process.env, ...env } },
+      { stdio, env: { ...process.env, NODE_COMPILE_CACHE: join(DIST, 'compile-cache'), ...env } },
     )
     this.#stderr = ''
     child.stderr?.on('data', (chunk: Buffer) => (this.#stderr += chunk.toString()))

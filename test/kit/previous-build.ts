@@ -1,10 +1,10 @@
 /** The oldest build from which a cluster can be upgraded, made from git's history. It is built once, and kept in a cache folder. */
+// Needs: git-history
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './cluster.ts'
-
-export const PREVIOUS_COMMIT = 'dad350c8'
+import { PREVIOUS_COMMIT } from './previous-commit.ts'
 
 /** Returns the folder with its bin/ and dist/. */
 export function buildPrevious(): string {

@@ -4,7 +4,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 const TIMED_OUT = 'test-timed-out'
 /** Many test clusters share two processors in CI. */
 const DEFAULT_TIMEOUT_MS = 90_000
-const POLL_MS = 50
+/** Most polls start a program. So the pause grows to a tenth of the time waited, within these bounds. */
+const POLL_MS = { least: 50, most: 250 }
 /** The extra time after a wait's limit is twice that limit, within these bounds. */
 const OVERTIME_MS = { least: 60_000, most: 180_000 }
 /** If a sleeping process wakes up so late, nodes miss heartbeats too, and polls miss states that pass. */
@@ -26,7 +27,7 @@ const SYSTEM_TIME = { nowMs: () => performance.now(), sleep: (ms: number): Promi
 
 /**
  * Tells a slow cluster from one that never recovers, by waiting on after the limit. A slow one gets there late: that is
- * a time-out, and scripts/test.sh may repeat the file. One that does not get there has a wrong result, unless the
+ * a time-out, and the runner may repeat the file. One that does not get there has a wrong result, unless the
  * machine has stalled, which is a fault that the test did not plan.
  */
 export class Waiter {
@@ -64,7 +65,8 @@ export class Waiter {
     forMs: number,
   ): Promise<{ found: T } | { last: string }> {
     const { nowMs, sleep } = this.#time
-    const deadline = nowMs() + forMs
+    const startedMs = nowMs()
+    const deadline = startedMs + forMs
     for (;;) {
       let last: unknown
       try {
@@ -76,8 +78,9 @@ export class Waiter {
       }
       const sleptAtMs = nowMs()
       if (sleptAtMs > deadline) return { last: last instanceof Error ? last.message : String(last) }
-      await sleep(POLL_MS)
-      this.#hasStalled ||= nowMs() - sleptAtMs > POLL_MS + STALL_MS
+      const pauseMs = Math.min(Math.max((sleptAtMs - startedMs) / 10, POLL_MS.least), POLL_MS.most)
+      await sleep(pauseMs)
+      this.#hasStalled ||= nowMs() - sleptAtMs > pauseMs + STALL_MS
     }
   }
 }

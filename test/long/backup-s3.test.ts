@@ -3,6 +3,7 @@
  *
  *     micromamba create -y -p /opt/seaweedfs -c conda-forge seaweedfs
  */
+// Needs: weed
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

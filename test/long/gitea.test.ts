@@ -3,6 +3,7 @@
  *
  *     micromamba create -y -p /opt/gitea -c conda-forge gitea
  */
+// Needs: gitea
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'

@@ -1,4 +1,5 @@
 /** Runs the commands of docs/guides/pgbackrest.md. The S3 server is SeaweedFS: see backup-s3.test.ts. */
+// Needs: weed
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'

@@ -10,7 +10,7 @@ import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { compare, type Outcome, type Request, type SetUp } from './proxies.ts'
 
-const ROUNDS = Number(process.env['ROUNDS'] ?? 2)
+const ROUNDS = Number(process.env['ROUNDS'] ?? 10)
 const SEED = Number(process.env['SEED'] ?? 1)
 const ROUTERS = 16
 const VISITS = 60

@@ -2,6 +2,7 @@
  * Gives one set-up to a real Traefik and to Essaim's proxy, one after the other on ports 80 and 443, and records what
  * each does with the same requests. It needs a machine of its own (test/kit/own-machine.sh).
  */
+// Needs: haproxy traefik
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

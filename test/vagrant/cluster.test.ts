@@ -1,6 +1,6 @@
 /**
  * Runs each command of docs/guides/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2. Also
- * tests failures of such machines.
+ * tests failures of such machines. A test's name begins with the steps of scripts/test-vagrant.sh that run it.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
@@ -56,14 +56,14 @@ before(async () => {
 })
 after(() => machines.shell('vagrant destroy --force'))
 
-test('every section of the page is run', () => {
+test('always: every section of the page is run', () => {
   assert.deepEqual(
     [...PAGE.keys()],
     ['Start the machines', 'Deploy a service', 'Update it', 'Lose a machine', 'Upgrade', 'Remove everything'],
   )
 })
 
-test('one command makes a cluster', async () => {
+test('always: one command makes a cluster', async () => {
   await section('Start the machines', [undefined, READY])
   await machines.connect()
   // An emulated manager may need a second to answer, which would count as a missed heartbeat.
@@ -71,7 +71,7 @@ test('one command makes a cluster', async () => {
   assert.equal(await machines.run('worker1', 'stat --file-system --format %T /sys/fs/cgroup'), 'cgroup2fs')
 })
 
-test('a stack is deployed, and every machine answers with the client’s own address', async () => {
+test('guide, limits, faults, restarts: a stack is deployed, and every machine answers with the client’s own address', async () => {
   const answer = /^task demo_web\.\d\.\w+ on node \w+ answers client 192\.168\.56\.1$/m
   await section('Deploy a service', [
     undefined,
@@ -83,9 +83,10 @@ test('a stack is deployed, and every machine answers with the client’s own add
   ])
 })
 
-test('a rolling update replaces the tasks on all machines', () => section('Update it', [/converged/, /, updated$/m]))
+test('guide: a rolling update replaces the tasks on all machines', () =>
+  section('Update it', [/converged/, /, updated$/m]))
 
-test('limits are enforced', async () => {
+test('limits: limits are enforced', async () => {
   const limits = '--limit-memory 32M --limit-cpu 0.5 --limit-pids 40'
   await machines.run(
     'manager1',
@@ -102,7 +103,7 @@ test('limits are enforced', async () => {
   assert.match(greedy.stdout, /true 137/, greedy.stdout + greedy.stderr)
 })
 
-test("with cgroup version 2, a task's processor time and memory are measured", async () => {
+test("limits: with cgroup version 2, a task's processor time and memory are measured", async () => {
   const busy = "--limit-cpu 0.3 essaim/demo:1 sh -c 'busybox head -c 20m /dev/zero >/dev/shm/x; while :; do :; done'"
   await machines.run(
     'manager1',
@@ -122,7 +123,7 @@ test("with cgroup version 2, a task's processor time and memory are measured", a
   await machines.run('manager1', 'essaim service rm busy')
 })
 
-test("with cgroup version 2, a task without a limit cannot take the system's memory", async () => {
+test("limits: with cgroup version 2, a task without a limit cannot take the system's memory", async () => {
   const greedy = 'essaim/demo:1 busybox dd if=/dev/zero of=/dev/null count=1 bs=400M'
   await machines.run(
     'manager1',
@@ -132,14 +133,14 @@ test("with cgroup version 2, a task without a limit cannot take the system's mem
   await machines.run('manager1', 'essaim service rm greedy')
 })
 
-test('a machine is lost, comes back, and is made again', async () => {
+test('guide: a machine is lost, comes back, and is made again', async () => {
   const moved = /^(?![^]*worker2)([^]*demo_web\.\d.*Running[^]*){3}/
   await section('Lose a machine', [undefined, /worker2 +Down/, moved, undefined, undefined, undefined, READY])
   assert.equal((await machines.run('manager1', 'essaim node ls --format {{.Hostname}}')).split('\n').length, 3)
   await machines.connect()
 })
 
-test('a machine reports a clock that is an hour off, and joins over a slow, lossy link', async () => {
+test('faults: a machine reports a clock that is an hour off, and joins over a slow, lossy link', async () => {
   const token = await machines.run('manager1', 'essaim swarm join-token --quiet worker')
   const join = `essaim swarm join --token ${token} --advertise-addr 192.168.56.102 --data-path-addr 192.168.56.102 192.168.56.11:2377`
   await machines.run(
@@ -161,7 +162,7 @@ test('a machine reports a clock that is an hour off, and joins over a slow, loss
   )
 })
 
-test('tasks keep running while the only manager is off, and it returns with its state', async () => {
+test('faults: tasks keep running while the only manager is off, and it returns with its state', async () => {
   await machines.power('manager1', 'destroy')
   const { stdout } = await runCommand('curl', ['--silent', '--max-time', '60', 'http://192.168.56.101:8080/'])
   assert.match(stdout, /answers client 192\.168\.56\.1\b/)
@@ -170,7 +171,7 @@ test('tasks keep running while the only manager is off, and it returns with its 
   await machines.until('manager1', 'essaim service ls', /demo_web.* 3\/3 /)
 })
 
-test('everything comes back by itself when machines restart', async () => {
+test('restarts: everything comes back by itself when machines restart', async () => {
   await machines.run('worker1', `essaim run --detach --restart always --name stays ${FETCHED}`)
   for (const machine of ALL) {
     const boot = await machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')
@@ -197,7 +198,7 @@ test('everything comes back by itself when machines restart', async () => {
   }
 })
 
-test('an upgrade ends no container', async () => {
+test('guide: an upgrade ends no container', async () => {
   // A node must be back within 30 s, or three heartbeats. An emulated worker needs up to 90 s, and a manager three minutes.
   await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 1m')
   const pids = 'essaim ps --quiet | sort | xargs --no-run-if-empty essaim inspect --format "{{.Id}} {{.State.Pid}}"'
@@ -207,7 +208,7 @@ test('an upgrade ends no container', async () => {
   assert.deepEqual(await Promise.all(ALL.map((machine) => machines.run(machine, pids))), before)
 })
 
-test('without Docker, Essaim provides the docker command and socket', async () => {
+test('limits: without Docker, Essaim provides the docker command and socket', async () => {
   const packages = mkdtempSync(join(tmpdir(), 'essaim-packages-'))
   try {
     await runCommand(process.execPath, [
@@ -295,7 +296,7 @@ async function upgrade(version: string, script: string): Promise<string> {
 
 const onEach = (script: string): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, script)))
 
-test('maintenance: a service with two replicas is deployed', () =>
+test('upgrade, reboot, broken-upgrade: a service with two replicas is deployed', () =>
   withLogs(async () => {
     // An emulated node needs long to find a manager that has restarted, and to take a task out of its rules.
     const server = 'trap "sleep 30; exit" TERM; httpd -f -p 80 -h /www & wait'
@@ -309,7 +310,7 @@ test('maintenance: a service with two replicas is deployed', () =>
     await machines.until('manager1', 'essaim service ls', /steady.* 2\/2 /)
   }))
 
-test('maintenance: the cluster upgrades itself, and the service loses no request', () =>
+test('upgrade: the cluster upgrades itself, and the service loses no request', () =>
   withLogs(async () => {
     await underLoad('192.168.56.101', async () =>
       assert.equal(await upgrade('98.0.0', 'true'), 'The upgrade to 98.0.0 is complete.'),
@@ -317,7 +318,7 @@ test('maintenance: the cluster upgrades itself, and the service loses no request
     assert.deepEqual(await onEach('dpkg-query --show essaim'), Array(ALL.length).fill('essaim\t98.0.0'))
   }))
 
-test('maintenance: the cluster reboots its machines, and the service loses no request', () =>
+test('reboot: the cluster reboots its machines, and the service loses no request', () =>
   withLogs(async () => {
     const before = await onEach('cat /proc/sys/kernel/random/boot_id')
     // A machine that is off answers nobody, so the requests enter at one that stays.
@@ -332,7 +333,7 @@ test('maintenance: the cluster reboots its machines, and the service loses no re
     await machines.until('manager1', 'essaim node ls', READY)
   }))
 
-test('maintenance: a package that does not start on the manager ends with the old version everywhere', () =>
+test('broken-upgrade: a package that does not start on the manager ends with the old version everywhere', () =>
   withLogs(async () => {
     const before = await onEach('dpkg-query --show essaim')
     assert.match(
@@ -342,7 +343,7 @@ test('maintenance: a package that does not start on the manager ends with the ol
     assert.deepEqual(await onEach('dpkg-query --show essaim'), before)
   }))
 
-test('everything can be removed', async () => {
+test('always: everything can be removed', async () => {
   await section('Remove everything', [undefined])
   const { stdout } = await runCommand('virsh', ['--connect', 'qemu:///system', 'list', '--all', '--name'])
   assert.equal(stdout.trim(), '')

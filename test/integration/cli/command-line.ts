@@ -1,10 +1,9 @@
 /** Runs the bundled essaim client and the stock docker client. */
 import { execFile } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { build } from 'esbuild'
 
 export const ROOT = join(import.meta.dirname, '../../..')
 export const DOCKER = '/usr/local/bin/docker'
@@ -31,15 +30,7 @@ export async function makeClients(
   variables: NodeJS.ProcessEnv = {},
 ): Promise<Clients> {
   const folder = mkdtempSync(join(tmpdir(), 'essaim-cli-'))
-  await build({
-    entryPoints: [join(ROOT, 'src/cli/main.ts')],
-    outfile: join(folder, 'essaim.cjs'),
-    bundle: true,
-    platform: 'node',
-    target: 'node24',
-    format: 'cjs',
-    logLevel: 'warning',
-  })
+  symlinkSync(join(ROOT, 'dist/essaim.cjs'), join(folder, 'essaim.cjs'))
   const env = {
     ...process.env,
     DOCKER_HOST: `unix://${socket(folder)}`,

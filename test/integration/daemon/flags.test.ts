@@ -209,7 +209,7 @@ test('new flags apply after a restart, and a range outside the bridge is refused
 })
 
 test('the help names every flag that has an effect', () => {
-  const help = execFileSync(process.execPath, [join(import.meta.dirname, '../../../src/daemon/main.ts'), '--help'], {
+  const help = execFileSync(process.execPath, [join(import.meta.dirname, '../../../dist/essaimd.js'), '--help'], {
     encoding: 'utf8',
   })
   for (const flag of [

@@ -1,4 +1,5 @@
 /** `essaim system check` on this machine, which must be fit, and on a machine that lacks a requirement. */
+// Needs: ps xz
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'

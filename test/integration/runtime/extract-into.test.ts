@@ -1,4 +1,5 @@
 /** Archives that are packed from a container's folder or unpacked straight into it, compared with GNU tar. */
+// Needs: getfattr
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,5 @@
 /** The API's limits on the time and the connections that clients can use. */
+// Needs: openssl
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'

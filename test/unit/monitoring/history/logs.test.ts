@@ -1,4 +1,5 @@
 /** The log archive on real files, with its real processes. */
+// Needs: zstd
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'

@@ -1,3 +1,4 @@
+// Needs: xz bzip2
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { Readable } from 'node:stream'

@@ -232,12 +232,13 @@ test('a reader that leaves in the middle of a compressed file closes what it had
     gzipSync(Array.from({ length: 50_000 }, (_, index) => line(index % 60, `old ${index}`)).join('')),
   )
   writeFileSync(path, line(1, 'one'))
-  const before = readdirSync('/proc/self/fd').length
+  const before = readdirSync('/proc/self/fd')
   for (let round = 0; round < 5; round += 1) {
     for await (const text of linesOf(path, 3, all, Promise.resolve(), new AbortController().signal)) {
       assert.equal(text, 'old 0\n')
       break
     }
   }
-  assert.equal(readdirSync('/proc/self/fd').length, before)
+  // Earlier tests of this process may still be closing theirs.
+  assert.ok(readdirSync('/proc/self/fd').length <= before.length)
 })

@@ -1,4 +1,5 @@
 /** The pure parts of deploying from git: addresses, the hosts of previews, commit statuses and deploy keys. */
+// Needs: ssh-keygen
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,11 +1,10 @@
 /**
  * Sorts the test files into features by words in their paths, so a new file needs no entry. A file can belong to
- * several features. `node test/kit/features.ts NAME` prints the files of one, and without a name, the features.
+ * several features. `npm test -- --list NAME` prints the files of one.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-
-const ROOT = join(import.meta.dirname, '../..')
+import { ROOT } from './contract.ts'
 
 /** Each word is a regular expression for the beginning of a word in the path. */
 const WORDS = {
@@ -45,5 +44,3 @@ export function listFiles(feature: string): readonly string[] {
   const all = globSync(`test/{${FOLDERS}}/**/*.test.ts`, { cwd: ROOT })
   return all.filter((file) => pattern.test(file) || (file === TOUR && isInTour)).sort()
 }
-
-if (import.meta.main) console.log((process.argv[2] ? listFiles(process.argv[2]) : FEATURES).join('\n'))

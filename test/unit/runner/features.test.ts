@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { FEATURES, listFiles } from '../../kit/features.ts'
+import { FEATURES, listFiles } from '../../runner/features.ts'
+import { readList } from '../../runner/parts.ts'
 
 const read = (file: string): string => readFileSync(join(import.meta.dirname, '../../..', file), 'utf8')
 
@@ -12,8 +13,8 @@ test('HACKING.md lists the features of npm test', () => {
 })
 
 test('npm test has an end-to-end case of each feature', () => {
-  const slow = (read('test/slow.txt') + read('test/slowest.txt')).split('\n')
-  const isQuick = (file: string): boolean => file.startsWith('test/e2e/') && !slow.includes(file)
+  const quick = readList('quick')
+  const isQuick = (file: string): boolean => file.startsWith('test/e2e/') && quick.includes(file)
   assert.deepEqual(
     FEATURES.filter((feature) => !listFiles(feature).some(isQuick)),
     [],
