@@ -1,10 +1,12 @@
 /**
  * The page's client of the Engine API. It has the rights of the user who has logged in.
  *
- * Paths have no version: `api.get('/services')`. Pass every name that is part of a path through `encodeURIComponent`.
+ * A route's name gives a call its types: `api.call('GET /services/{id}', { params: { id } })`.
  * A browser opens only six connections to `essaim dashboard`, for all tabs together, so end streams in a hidden tab.
  */
 import { ALLOW_STALE_HEADER } from '../../src/shared/api-types/dashboard.ts'
+import type { AnyRequest, DownloadRoute, Lines, Replies, RequestArgument } from '../../src/shared/api-types/calls.ts'
+import { fillRoute, type RouteName } from '../../src/shared/api-types/route-names.ts'
 import { endSession, readToken } from './login/session.ts'
 
 const PREFIX = '/v1.55'
@@ -19,39 +21,21 @@ export class ApiError extends Error {
   }
 }
 
-/** A list repeats the parameter. An object is sent as JSON, as `filters` needs. Undefined and '' are left out. */
-export type QueryValue =
-  string | number | boolean | undefined | readonly string[] | Readonly<Record<string, readonly string[]>>
-
 export interface CallOptions {
-  readonly query?: Readonly<Record<string, QueryValue>>
-  /** Sent as JSON. */
-  readonly body?: unknown
   readonly signal?: AbortSignal | undefined
   /** Asks the leader, and fails without one. By default, the manager that gets a read answers it. */
   readonly fromLeader?: boolean
-  /** `messages` calls it when the stream has begun. */
+  /** `lines` calls it when the stream has begun. */
   readonly onOpen?: () => void
 }
 
 /** All calls reject with an `ApiError`, or with the reason of their signal. An empty answer is undefined. */
-export const api = {
-  get: <T>(path: string, options?: CallOptions) => json<T>('GET', path, options),
-  post: <T = undefined>(path: string, options?: CallOptions) => json<T>('POST', path, options),
-  put: <T = undefined>(path: string, options?: CallOptions) => json<T>('PUT', path, options),
-  delete: <T = undefined>(path: string, options?: CallOptions) => json<T>('DELETE', path, options),
-  json,
-  raw,
-  messages,
-  startShell,
-}
+export const api = { call, lines, download, startShell }
 
 /** Resolves when the headers of a successful answer have arrived. */
-async function raw(
-  method: string,
-  path: string,
-  { query, body, signal, fromLeader }: CallOptions = {},
-): Promise<Response> {
+async function send(name: RouteName, request: unknown = {}): Promise<Response> {
+  const { params, query, body, signal, fromLeader } = request as AnyRequest & CallOptions
+  const { method, path } = fillRoute(name, params)
   const token = readToken()
   const response = await fetch(`${PREFIX}${path}${formatQuery(query)}`, {
     method,
@@ -72,23 +56,37 @@ async function raw(
   throw new ApiError(response.status, message)
 }
 
-async function json<T>(method: string, path: string, options?: CallOptions): Promise<T> {
-  const text = await (await raw(method, path, options)).text().catch(() => failConnection(options?.signal))
-  return (text.trim() === '' ? undefined : JSON.parse(text)) as T
+/** Returns the answer of a route that sends no JSON. */
+function download<Name extends DownloadRoute | 'GET /_ping'>(
+  name: Name,
+  ...[options]: RequestArgument<Name, CallOptions>
+): Promise<Response> {
+  return send(name, options)
+}
+
+async function call<Name extends keyof Replies>(
+  name: Name,
+  ...[options]: RequestArgument<Name, CallOptions>
+): Promise<Replies[Name]> {
+  const text = await (await send(name, options)).text().catch(() => failConnection(options?.signal))
+  return (text.trim() === '' ? undefined : JSON.parse(text)) as Replies[Name]
 }
 
 /** Yields the JSON lines of a streamed answer, such as events or logs. */
-async function* messages<T>(method: string, path: string, options?: CallOptions): AsyncGenerator<T> {
-  const { body } = await raw(method, path, options)
+async function* lines<Name extends keyof Lines>(
+  name: Name,
+  ...[options]: RequestArgument<Name, CallOptions>
+): AsyncGenerator<Lines[Name]> {
+  const { body } = await send(name, options)
   options?.onOpen?.()
   if (body === null) return
   const reader = body.pipeThrough(new TextDecoderStream()).getReader()
   try {
     for (let rest = ''; ;) {
       const { done, value = '\n' } = await reader.read().catch(() => failConnection(options?.signal))
-      const lines = (rest + value).split('\n')
-      rest = lines.pop() ?? ''
-      for (const line of lines) if (line.trim() !== '') yield JSON.parse(line) as T
+      const received = (rest + value).split('\n')
+      rest = received.pop() ?? ''
+      for (const line of received) if (line.trim() !== '') yield JSON.parse(line) as Lines[Name]
       if (done) return
     }
   } finally {
@@ -114,7 +112,7 @@ function failConnection(signal: AbortSignal | undefined): never {
   throw new ApiError(0, NO_CONNECTION)
 }
 
-function formatQuery(query: CallOptions['query'] = {}): string {
+function formatQuery(query: AnyRequest['query'] = {}): string {
   const params = new URLSearchParams()
   for (const [key, value] of Object.entries(query)) {
     if (value === undefined || value === '') continue

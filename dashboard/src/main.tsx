@@ -28,7 +28,7 @@ function suggestPasskey(): string {
 async function mayReplaceSession(): Promise<boolean> {
   if (location.protocol !== 'https:' || readToken() === '') return true
   // This forgets the token if its session has ended.
-  await api.get('/whoami').catch(() => undefined)
+  await api.call('GET /whoami').catch(() => undefined)
   return readToken() === '' || new Promise((resolve) => render(<ReplaceSession onAnswer={resolve} />, root))
 }
 

@@ -1358,7 +1358,7 @@ paths:
       requestBody:
         required: true
         content:
-          application/octet-stream:
+          application/zstd:
             schema:
               type: string
               format: binary

@@ -17,7 +17,7 @@ const ACTIVITIES: Readonly<Record<BackupActivity['Kind'], string>> = {
 }
 
 export const readStatus = (cli: Cli, signal = cli.signal): Promise<BackupStatus> =>
-  cli.client().json<BackupStatus>('GET', '/backups', { signal })
+  cli.client().call('GET /backups', { signal })
 
 export const titleOf = ({ Name, Node }: { readonly Name: string; readonly Node: string }): string =>
   Node === '' ? Name : `${Name} on ${Node}`

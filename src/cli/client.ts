@@ -5,19 +5,13 @@ import type { Socket } from 'node:net'
 import type { Duplex, Readable } from 'node:stream'
 import { text as readText } from 'node:stream/consumers'
 import { failedPrecondition, hasCode, unavailable } from '../shared/base/errors.ts'
-import type {
-  AnyRequest,
-  DownloadRoute,
-  Lines,
-  PlainRequest,
-  Replies,
-  RequestArgument,
-} from '../shared/api-types/calls.ts'
+import type { AnyRequest, DownloadRoute, Lines, PlainRequest, RequestArgument } from '../shared/api-types/calls.ts'
 import { fillRoute, type RouteName } from '../shared/api-types/route-names.ts'
 import { readError, toConnectionError, warnOfOlderEngine } from './client-errors.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { findEngine, type Contact, type KnownManagers } from './failover.ts'
 import { dial, open } from './transport.ts'
+import type { ClientReplies } from './swarm-types.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
 export const NEWEST_API_VERSION = 55
@@ -35,10 +29,10 @@ export type ApiCallOptions = PlainRequest & TransferOptions
 /** Calls routes by their names, with their types: `call('GET /stacks/{name}', { params: { name } })`. */
 export interface EngineClient extends PathClient {
   /** Returns a route's reply. @throws the engine's error, with its status in `facts.status` */
-  call<Name extends keyof Replies>(
+  call<Name extends keyof ClientReplies>(
     name: Name,
     ...request: RequestArgument<Name, TransferOptions>
-  ): Promise<Replies[Name]>
+  ): Promise<ClientReplies[Name]>
   /** Yields the messages of a route that streams JSON. */
   lines<Name extends keyof Lines>(
     name: Name,

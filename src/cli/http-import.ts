@@ -1,9 +1,8 @@
 /** The commands that store Traefik's configuration in the cluster, list it, and remove it. */
-import type { HttpImportReply, ImportedItem } from '../shared/api-types/http.ts'
+import type { ImportedItem } from '../shared/api-types/http.ts'
 import { invalidArgument } from '../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from './command.ts'
 import { renderTable } from './output/table.ts'
-import type { ServiceObject } from './swarm-types.ts'
 import type { TraefikService } from './traefik-files.ts'
 
 const stateOf = ({ Problem, Warnings }: ImportedItem): string =>
@@ -20,7 +19,7 @@ function printItems(cli: Cli, items: readonly ImportedItem[]): void {
 type Process = Partial<Record<'Command' | 'Args' | 'Env', readonly string[]>> & { readonly Image: string }
 
 async function inspectTraefik(cli: Cli, name: string): Promise<TraefikService> {
-  const { Spec } = await cli.client().json<ServiceObject>('GET', `/services/${encodeURIComponent(name)}`)
+  const { Spec } = await cli.client().call('GET /services/{id}', { params: { id: name } })
   const container = Spec.TaskTemplate.ContainerSpec as Process | undefined
   const { Image = '', Command = [], Args = [], Env = [] } = container ?? {}
   const environment = Object.fromEntries(Env.map((line) => line.split(/=(.*)/s, 2) as [string, string]))
@@ -42,7 +41,7 @@ export const importCommand: CommandSpec = {
     const body = {
       Values: combine([...files, service ?? []].flat().join(' and '), parts.flatMap(Object.entries<string>)),
     }
-    const { Items, Skipped } = await cli.client().json<HttpImportReply>('POST', '/http/import', { body })
+    const { Items, Skipped } = await cli.client().call('POST /http/import', { body })
     printItems(cli, Items)
     for (const text of Skipped) cli.stderr.write(`WARNING: ${text}\n`)
     if (Items.length === 0) throw invalidArgument('traefik-file', 'nothing was found that Essaim can import')
@@ -60,7 +59,7 @@ export const importedCommands: GroupSpec = {
       help: 'List the imported items, and what has no effect in them',
       options: [{ flags: '-q, --quiet', help: 'Only display names' }],
       async run(cli, _args, { quiet }) {
-        const items = await cli.client().json<ImportedItem[]>('GET', '/http/import')
+        const items = await cli.client().call('GET /http/import')
         if (quiet === true) cli.stdout.write(items.map(({ Name }) => `${Name}\n`).join(''))
         else printItems(cli, items)
         return 0
@@ -72,7 +71,7 @@ export const importedCommands: GroupSpec = {
       arguments: '<name...>',
       help: 'Remove imported items, such as middleware/auth',
       async run(cli, names) {
-        await cli.client().json('DELETE', '/http/import', { query: { name: names } })
+        await cli.client().call('DELETE /http/import', { query: { name: names } })
         cli.stdout.write(names.map((name) => `${name}\n`).join(''))
         return 0
       },

@@ -4,7 +4,6 @@ import type { AddressInfo, Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { LOGIN_FRAGMENT, type LoginRequest } from '../shared/api-types/dashboard.ts'
-import type { SystemInfo } from '../shared/api-types/system.ts'
 import { failedPrecondition, messageOf, unauthenticated } from '../shared/base/errors.ts'
 import {
   createDashboardServer,
@@ -66,7 +65,7 @@ export class LocalBackend implements DashboardBackend {
 /** Runs until the command is interrupted. The port 0 means any free one. */
 export async function serveLocalDashboard(cli: Cli, port: number): Promise<void> {
   const client = cli.client()
-  const { Swarm } = await client.json<SystemInfo>('GET', '/info', { signal: cli.signal })
+  const { Swarm } = await client.call('GET /info', { signal: cli.signal })
   if (!Swarm.ControlAvailable)
     throw failedPrecondition(
       'not-manager',

@@ -1,5 +1,5 @@
 /** Shows what a drain or a failure of a node would do. */
-import type { NodeEvent, NodeForecast, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
+import type { NodeEvent, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
 import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { renderTable } from './output/table.ts'
@@ -8,7 +8,7 @@ import type { NodeObject } from './swarm-types.ts'
 
 /** Returns the exit status: 1 if a task would have to wait. */
 export async function showForecast(cli: Cli, { ID, Description }: NodeObject, event: NodeEvent): Promise<number> {
-  const forecast = await cli.client().json<NodeForecast>('GET', `/nodes/${ID}/forecast`, { query: { event } })
+  const forecast = await cli.client().call('GET /nodes/{id}/forecast', { params: { id: ID }, query: { event } })
   const { Tasks, Volumes, KeepsMajority } = forecast
   const waiting = Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => toTerminalLine(Name))
   const parts = [

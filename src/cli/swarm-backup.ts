@@ -10,6 +10,7 @@ import { invalidArgument, messageOf } from '../shared/base/errors.ts'
 import { AUTOMATION_PAUSED_TEXT } from '../shared/base/restore-notices.ts'
 import type { CommandSpec, OptionValues } from './command.ts'
 import { writeOutput } from './output-file.ts'
+import { Flags } from './parse/given-flags.ts'
 
 const KEY_OPTION = { flags: '--key-file <file>', help: 'File with the key of the backup (SWMBAK-1-...)' }
 
@@ -42,7 +43,7 @@ export const snapshot: CommandSpec = {
     const key = given ?? `SWMBAK-1-${randomBytes(32).toString('base64').replaceAll('=', '')}`
     const response = await cli
       .client()
-      .raw('POST', '/swarm/snapshot', { headers: { 'X-Essaim-Backup-Key': key }, signal: cli.signal })
+      .download('POST /swarm/snapshot', { headers: { 'X-Essaim-Backup-Key': key }, signal: cli.signal })
     await (output === undefined
       ? pipeline(response, cli.stdout as Writable, { end: false })
       : writeOutput(response, output))
@@ -81,11 +82,12 @@ export const restore: CommandSpec = {
       source.once('open', () => resolve())
       source.once('error', (error) => reject(invalidArgument('file', messageOf(error))))
     })
-    const nodeId = await cli.client().json<string>('POST', '/swarm/restore', {
+    const flags = new Flags(options)
+    const nodeId = await cli.client().call('POST /swarm/restore', {
       query: {
-        listenAddr: options['listenAddr'],
-        advertiseAddr: options['advertiseAddr'],
-        dataPathAddr: options['dataPathAddr'],
+        listenAddr: flags.text('listen-addr'),
+        advertiseAddr: flags.text('advertise-addr'),
+        dataPathAddr: flags.text('data-path-addr'),
       },
       headers: { 'X-Essaim-Backup-Key': key },
       contentType: 'application/octet-stream',

@@ -5,7 +5,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { invalidArgument } from '../shared/base/errors.ts'
 import type { CommandSpec, OptionValues, Cli } from './command.ts'
-import { pemFile, specWithFlags, type SwarmObject, type SwarmSpecObject, type TlsInfoObject } from './swarm-spec.ts'
+import { pemFile, specWithFlags, type SwarmSpecObject } from './swarm-spec.ts'
 
 /** Polling interval. A rotation takes seconds, or until all nodes that are down have returned. */
 const POLL_MS = 500
@@ -16,10 +16,6 @@ const ROTATION_FLAGS = {
   certExpiry: 'cert-expiry',
   externalCa: 'external-ca',
 } as const
-
-interface NodeTls {
-  readonly Description: { readonly TLSInfo?: TlsInfoObject }
-}
 
 export const ca: CommandSpec = {
   name: 'ca',
@@ -46,7 +42,7 @@ export const ca: CommandSpec = {
   async run(cli, _args, options) {
     checkFlags(options)
     const client = cli.client()
-    const swarm = await client.json<SwarmObject>('GET', '/swarm')
+    const swarm = await client.call('GET /swarm')
     if (options['rotate'] === true) {
       await client.json('POST', '/swarm/update', {
         query: { version: swarm.Version.Index },
@@ -55,7 +51,7 @@ export const ca: CommandSpec = {
       if (options['detach'] === true) return 0
       await converged(cli, options['quiet'] === true)
     }
-    const { TLSInfo } = await client.json<SwarmObject>('GET', '/swarm')
+    const { TLSInfo } = await client.call('GET /swarm')
     cli.stdout.write(`${(TLSInfo?.TrustRoot ?? '').trimEnd()}\n`)
     return 0
   },
@@ -100,8 +96,8 @@ async function converged(cli: Cli, quiet: boolean): Promise<void> {
   let shown = ''
   for (;;) {
     const [{ TLSInfo, RootRotationInProgress }, nodes] = await Promise.all([
-      client.json<SwarmObject>('GET', '/swarm'),
-      client.json<readonly NodeTls[]>('GET', '/nodes'),
+      client.call('GET /swarm'),
+      client.call('GET /nodes'),
     ])
     const issued = nodes.filter(
       ({ Description }) => Description.TLSInfo?.CertIssuerPublicKey === TLSInfo?.CertIssuerPublicKey,

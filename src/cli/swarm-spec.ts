@@ -102,9 +102,9 @@ export async function initSwarm(
     AutoLockManagers: options['autolock'] === true,
     Spec: specWithFlags(spec, options),
   }
-  const nodeId = await client.json<string>('POST', '/swarm/init', { body })
+  const nodeId = await client.call('POST /swarm/init', { body })
   // Docker and earlier versions ignore the field.
-  if (encrypt && (await client.json<SwarmObject>('GET', '/swarm')).Spec.EncryptionConfig.EncryptOverlays !== true)
+  if (encrypt && (await client.call('GET /swarm')).Spec.EncryptionConfig.EncryptOverlays !== true)
     throw failedPrecondition(
       'not-encrypted',
       'the swarm was created without encryption, because the engine does not know --encrypt',
@@ -122,7 +122,7 @@ export async function joinSwarm(
 }
 
 export async function unlockKeyHint(client: EngineClient): Promise<string> {
-  const { UnlockKey } = await client.json<{ UnlockKey: string }>('GET', '/swarm/unlockkey')
+  const { UnlockKey } = await client.call('GET /swarm/unlockkey')
   return (
     'To unlock a swarm manager after it restarts, run the `essaim swarm unlock`\ncommand and provide the following key:\n\n' +
     `    ${UnlockKey}\n\nPlease remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n`

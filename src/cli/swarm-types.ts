@@ -1,6 +1,8 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
 import type { ServiceAutomation } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
+import type { Replies } from '../shared/api-types/calls.ts'
+import type { SwarmObject } from './swarm-spec.ts'
 
 export interface Versioned {
   readonly ID: string
@@ -94,6 +96,29 @@ export interface ServiceObject extends Versioned, ServiceAutomation {
   readonly JobStatus?: { readonly JobIteration: { readonly Index: number }; readonly LastExecution?: string }
 }
 
+/** A secret or a config. */
 export interface NamedObject extends Versioned {
-  readonly Spec: { readonly Name: string; readonly Labels?: Readonly<Record<string, string>> }
+  readonly Spec: {
+    readonly Name: string
+    readonly Data?: string
+    readonly Driver?: { readonly Name: string }
+    readonly Labels?: Readonly<Record<string, string>>
+  }
 }
+
+interface SwarmReplies {
+  'GET /swarm': SwarmObject
+  'GET /nodes': NodeObject[]
+  'GET /nodes/{id}': NodeObject
+  'GET /services': ServiceObject[]
+  'GET /services/{id}': ServiceObject
+  'GET /tasks': TaskObject[]
+  'GET /tasks/{id}': TaskObject
+  'GET /secrets': NamedObject[]
+  'GET /secrets/{id}': NamedObject
+  'GET /configs': NamedObject[]
+  'GET /configs/{id}': NamedObject
+}
+
+/** The reply of each route, with the swarm's objects as this file describes them. */
+export type ClientReplies = Omit<Replies, keyof SwarmReplies> & SwarmReplies

@@ -6,17 +6,14 @@ import type { Cli } from './command.ts'
 import { labelFields } from './output/labels.ts'
 import { renderListing, type Fields } from './output/listing.ts'
 import { humanSize } from './output/units.ts'
-import type { TaskObject } from './swarm-types.ts'
 
 const POLL_MS = 250
-
-export const swarmVolumePath = (reference: string): string => `/swarm/volumes/${encodeURIComponent(reference)}`
 
 export function listSwarmVolumes(
   cli: Cli,
   filters: Readonly<Record<string, readonly string[]>>,
-): Promise<SwarmVolume[]> {
-  return cli.client().json<SwarmVolume[]>('GET', '/swarm/volumes', { query: { filters } })
+): Promise<readonly SwarmVolume[]> {
+  return cli.client().call('GET /swarm/volumes', { query: { filters } })
 }
 
 /**
@@ -82,7 +79,7 @@ export async function awaitMove(cli: Cli, started: SwarmVolume): Promise<void> {
   while (move !== null && (volume.Operation?.ID === move.ID || volume.Arriving)) {
     report(volume.Name, volume.Status)
     await delay(POLL_MS, undefined, { signal: cli.signal })
-    volume = await cli.client().json<SwarmVolume>('GET', swarmVolumePath(started.ID))
+    volume = await cli.client().call('GET /swarm/volumes/{id}', { params: { id: started.ID } })
   }
   if (move !== null && volume.NodeID !== move.NodeID) {
     const reason = volume.Failures.find(({ OperationID }) => OperationID === move.ID)?.Reason ?? 'the move has ended'
@@ -108,7 +105,7 @@ export async function awaitDrain(
   for (;;) {
     await check()
     const volumes = (await fromSwarm(() => listSwarmVolumes(cli, { node: [nodeId] }))) ?? []
-    const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters: { node: [nodeId] } } })
+    const tasks = await cli.client().call('GET /tasks', { query: { filters: { node: [nodeId] } } })
     const leaving = volumes.filter(
       ({ Operation, MustMove, Unmovable }) => Operation !== null || (MustMove && Unmovable === ''),
     )

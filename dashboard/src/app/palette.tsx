@@ -14,8 +14,11 @@ type Named = readonly {
   readonly RepoTags?: readonly string[] | null
 }[]
 
-function useNames(path: string, role: UserRole): readonly string[] {
-  const objects = useLive<Named>(useMay(role) ? path : undefined).data ?? []
+function useNames(
+  route: `GET /${'networks' | 'images/json' | 'secrets' | 'configs' | 'alerts' | 'users'}`,
+  role: UserRole,
+): readonly string[] {
+  const objects: Named = useLive(useMay(role) ? route : undefined).data ?? []
   return objects.flatMap(({ Name, Spec, RepoTags }) => Name ?? Spec?.Name ?? RepoTags ?? [])
 }
 
@@ -27,12 +30,12 @@ function useResults(query: string): readonly Entry[] {
     nodes: useNodes().data ?? [],
     volumes: useVolumes().data ?? [],
     listed: {
-      Network: useNames('/networks', 'viewer'),
-      Image: useNames('/images/json', 'deployer'),
-      Secret: useNames('/secrets', 'deployer'),
-      Config: useNames('/configs', 'deployer'),
-      'Alert target': useNames('/alerts', 'admin'),
-      User: useNames('/users', 'admin'),
+      Network: useNames('GET /networks', 'viewer'),
+      Image: useNames('GET /images/json', 'deployer'),
+      Secret: useNames('GET /secrets', 'deployer'),
+      Config: useNames('GET /configs', 'deployer'),
+      'Alert target': useNames('GET /alerts', 'admin'),
+      User: useNames('GET /users', 'admin'),
     },
   })
   return search(

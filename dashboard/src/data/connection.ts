@@ -35,7 +35,7 @@ async function readEvents(signal: AbortSignal): Promise<void> {
     lastContactMs = Date.now()
     connection.set({ state: 'live' })
   }
-  for await (const event of api.messages<ClusterEvent>('GET', '/events', { query, signal, onOpen }))
+  for await (const event of api.lines('GET /events', { query, signal, onOpen }))
     for (const listener of listeners) listener(event)
 }
 
@@ -44,7 +44,7 @@ async function keepPinging(signal: AbortSignal): Promise<void> {
   for (;;) {
     await sleep(PING_EVERY_MS)
     if (signal.aborted) return
-    await (await api.raw('GET', '/_ping', { signal: AbortSignal.timeout(PING_TIMEOUT_MS) })).text()
+    await (await api.download('GET /_ping', { signal: AbortSignal.timeout(PING_TIMEOUT_MS) })).text()
     lastContactMs = Date.now()
   }
 }

@@ -5,7 +5,8 @@
  * events do not tell. Nothing is loaded for components that are gone, or while the tab is hidden.
  */
 import { useEffect } from 'preact/hooks'
-import { api } from '../api.ts'
+import type { Replies, RequestArgument } from '../../../src/shared/api-types/calls.ts'
+import { api, type CallOptions } from '../api.ts'
 import { connection, isConnectionError, onEvent, type ClusterEvent } from './connection.ts'
 import { Store, useStore } from './store.ts'
 
@@ -157,11 +158,15 @@ export function useLoader<T>(key: string | undefined, load: Loader<T>, options: 
   return useStore<Live<T>>(resource?.state ?? NOTHING)
 }
 
-/** Returns the current answer to `GET path`. Components with the same arguments share it. Undefined loads nothing. */
-export function useLive<T>(path: string | undefined, options?: LiveOptions): Live<T> {
-  return useLoader(
-    path && `${path} ${JSON.stringify(options)}`,
-    (signal) => api.get<T>(path ?? '', { signal }),
-    options,
-  )
+/** Returns the current reply of a route. Components with the same arguments share it. Undefined loads nothing. */
+export function useLive<Name extends keyof Replies & `GET ${string}`>(
+  name: Name | undefined,
+  ...[options]: RequestArgument<Name, LiveOptions>
+): Live<Replies[Name]> {
+  const load = (signal: AbortSignal): Promise<Replies[Name]> => {
+    // The type checker cannot follow a request whose route is still a type parameter.
+    const request = [{ ...options, signal }] as unknown as RequestArgument<Name, CallOptions>
+    return api.call(name as Name, ...request)
+  }
+  return useLoader(name && `${name} ${JSON.stringify(options)}`, load, options)
 }

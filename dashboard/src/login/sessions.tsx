@@ -1,8 +1,7 @@
 /** The section of the settings for the team's dashboard: its address, links and sessions. */
 import { useState } from 'preact/hooks'
 import { encode } from 'uqr'
-import type { DashboardLink, DashboardSession, DashboardStatus } from '../../../src/shared/api-types/dashboard.ts'
-import type { UserJson } from '../../../src/shared/api-types/users.ts'
+import type { DashboardLink, DashboardSession } from '../../../src/shared/api-types/dashboard.ts'
 import { api } from '../api.ts'
 import { setParams, useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'
@@ -30,8 +29,8 @@ const COLUMNS: readonly Column<DashboardSession>[] = [
 ]
 
 export function DashboardSessions() {
-  const { URL, Warnings = [] } = useLive<DashboardStatus>('/dashboard').data ?? {}
-  const sessions = useLive<readonly DashboardSession[]>('/dashboard/sessions')
+  const { URL, Warnings = [] } = useLive('GET /dashboard').data ?? {}
+  const sessions = useLive('GET /dashboard/sessions')
   const [action] = useParam('action')
   const [target] = useParam('target')
   const ending = action === 'end-session' ? sessions.data?.find(({ ID }) => ID === target) : undefined
@@ -65,7 +64,7 @@ export function DashboardSessions() {
           command={['essaim', 'dashboard', 'logout', ending.ID]}
           loses={`${ending.Current ? 'You' : ending.User} will need a passkey or a new link. Open shells of this session end.`}
           confirm="End"
-          run={() => api.delete(`/dashboard/sessions/${ending.ID}`)}
+          run={() => api.call('DELETE /dashboard/sessions/{id}', { params: { id: ending.ID } })}
         />
       )}
     </Section>
@@ -77,7 +76,7 @@ function LinkDialog({ isOpen }: { readonly isOpen: boolean }) {
   const [chosen, choose] = useState<string>()
   const own = useUser()?.Name ?? ''
   const isAdmin = useMay('admin')
-  const users = useLive<readonly UserJson[]>(isOpen && isAdmin ? '/users' : undefined).data
+  const users = useLive(isOpen && isAdmin ? 'GET /users' : undefined).data
   const names = users?.map(({ Spec }) => Spec.Name).sort() ?? [own]
   const User = chosen ?? (names.includes(own) ? own : (names[0] ?? ''))
   const close = (): void => {
@@ -92,7 +91,7 @@ function LinkDialog({ isOpen }: { readonly isOpen: boolean }) {
       command={['essaim', 'dashboard', 'link', User || 'USER']}
       confirm="Create"
       disabled={User === ''}
-      run={() => api.post<DashboardLink>('/dashboard/links', { body: { User } }).then(setLink)}
+      run={() => api.call('POST /dashboard/links', { body: { User } }).then(setLink)}
     >
       <Field
         label="User"

@@ -1,4 +1,4 @@
-import type { MetricsHistory, Series, Usage } from '../../../src/shared/api-types/metrics.ts'
+import type { Series, Usage, SeriesParameters } from '../../../src/shared/api-types/metrics.ts'
 import { useLive } from '../data/live.ts'
 import { formatBytes, formatCores, type Column } from '../ui/index.ts'
 import './plots.css'
@@ -7,9 +7,9 @@ const WIDTH = 72
 const HEIGHT = 16
 
 /** Returns the last half hour of processors and memory, for sparklines. */
-export function useShapes(subject: Readonly<Record<string, string>>): readonly Series[] {
-  const query = new URLSearchParams({ ...subject, since: '30m', points: '30', metrics: 'Cpu,Memory' })
-  return useLive<MetricsHistory>(`/metrics/series?${query}`, { everyMs: 60_000 }).data?.Series ?? []
+export function useShapes(subject: Partial<SeriesParameters>): readonly Series[] {
+  const query = { ...subject, since: '30m', points: 30, metrics: 'Cpu,Memory' }
+  return useLive('GET /metrics/series', { query, everyMs: 60_000 }).data?.Series ?? []
 }
 
 /** `minTop` is the least height of the scale, so that noise does not look like load. */

@@ -1,5 +1,5 @@
 import { useMemo, useState } from 'preact/hooks'
-import type { History, HistoryEntry } from '../../../src/shared/api-types/history.ts'
+import type { HistoryEntry } from '../../../src/shared/api-types/history.ts'
 import type { MetricsHistory, Series } from '../../../src/shared/api-types/metrics.ts'
 import { useParam } from '../app/router.ts'
 import { useLive } from '../data/live.ts'
@@ -36,8 +36,8 @@ interface UsagePlotsProps {
 export function UsagePlots({ by, name, historyName = name, levels = {}, onPick }: UsagePlotsProps) {
   const [chosen, setRange] = useParam('range')
   const since = Object.hasOwn(RANGES, chosen) ? chosen : DEFAULT_RANGE
-  const metrics = useLive<MetricsHistory>(`/metrics/series?${new URLSearchParams({ by, [by]: name, since })}`)
-  const history = useLive<History>(`/history?${new URLSearchParams({ [by]: historyName, since })}`, { on: [by] }).data
+  const metrics = useLive('GET /metrics/series', { query: { by, [by]: name, since } })
+  const history = useLive('GET /history', { query: { [by]: historyName, since }, on: [by] }).data
   const markers = useMemo(() => history?.Entries.flatMap(toMarkers) ?? [], [history])
   const ranges = (
     <select aria-label="Period" value={since} onChange={({ currentTarget }) => setRange(currentTarget.value)}>

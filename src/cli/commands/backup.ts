@@ -1,14 +1,6 @@
 /** The commands `essaim backup …`, which docker does not have. */
 import { readFileSync } from 'node:fs'
-import type {
-  BackupEnableReply,
-  BackupEntry,
-  BackupOutcome,
-  BackupSubject,
-  BackupTargetRequest,
-  RecoveryMessage,
-  RestoredVolume,
-} from '../../shared/api-types/backups.ts'
+import type { BackupEntry, BackupOutcome, BackupSubject, BackupTargetRequest } from '../../shared/api-types/backups.ts'
 import { internalError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { humanDuration } from '../../shared/base/units.ts'
 import { describeJob, readStatus, titleOf, withProgress } from '../backup-progress.ts'
@@ -78,15 +70,13 @@ const enable: CommandSpec = {
   ],
   async run(cli, _args, options) {
     const settings = {
-      Schedule: options['schedule'],
-      Keep: options['keep'],
-      Tests: options['tests'],
-      TakeOver: options['takeOver'],
+      Schedule: text(options, 'schedule'),
+      Keep: text(options, 'keep'),
+      Tests: text(options, 'tests'),
+      TakeOver: options['takeOver'] === true,
     }
     const body = { ...toTarget(cli, text(options, 'to'), options), ...settings }
-    const { RecoveryKey, HostKey, FormerURL } = await cli
-      .client()
-      .json<BackupEnableReply>('POST', '/backups/enable', { body })
+    const { RecoveryKey, HostKey, FormerURL } = await cli.client().call('POST /backups/enable', { body })
     if (RecoveryKey !== undefined) {
       const advice = 'Store it outside the cluster, with the URL and the credentials of the target.'
       cli.stdout.write(
@@ -109,7 +99,7 @@ const disable: CommandSpec = {
   name: 'disable',
   help: 'Stop making backups; the settings and the existing backups are kept',
   async run(cli) {
-    await cli.client().json('POST', '/backups/disable')
+    await cli.client().call('POST /backups/disable')
     cli.stdout.write('Backups: disabled\n')
     return 0
   },
@@ -119,7 +109,7 @@ const resume: CommandSpec = {
   name: 'resume',
   help: 'Let git, image updates and schedules continue in a restored cluster',
   async run(cli) {
-    await cli.client().json('POST', '/backups/resume')
+    await cli.client().call('POST /backups/resume')
     cli.stdout.write('Git, image updates and schedules continue.\n')
     return 0
   },
@@ -129,7 +119,7 @@ const key: CommandSpec = {
   name: 'key',
   help: 'Show the recovery key',
   async run(cli) {
-    cli.stdout.write(`${(await cli.client().json<BackupEnableReply>('POST', '/backups/key')).RecoveryKey ?? ''}\n`)
+    cli.stdout.write(`${(await cli.client().call('POST /backups/key')).RecoveryKey}\n`)
     return 0
   },
 }
@@ -201,12 +191,12 @@ const NOTHING_TO_DO: Readonly<Record<string, string>> = {
 
 async function runJobs(
   cli: Cli,
-  command: string,
+  command: 'save' | 'verify' | 'test' | 'cancel' | 'remove',
   volume: readonly string[],
   success: (outcome: BackupOutcome) => string,
 ) {
   const request = { query: { volume }, signal: cli.signal }
-  const outcomes = await withProgress(cli, cli.client().json<BackupOutcome[]>('POST', `/backups/${command}`, request))
+  const outcomes = await withProgress(cli, cli.client().call(`POST /backups/${command}`, request))
   for (const outcome of outcomes) {
     if (outcome.Error === '') cli.stdout.write(`${titleOf(outcome)}: ${success(outcome)}\n`)
     else cli.stderr.write(`${titleOf(outcome)}: failed: ${outcome.Error}\n`)
@@ -304,12 +294,12 @@ const restore: CommandSpec = {
     if (options['volumes'] === false) throw invalidArgument('bad-restore', '--no-volumes works only with --cluster')
     const body = {
       Volumes: volumes,
-      At: options['at'],
-      As: options['as'],
-      Node: options['node'],
-      Stack: options['stack'],
+      At: text(options, 'at'),
+      As: text(options, 'as'),
+      Node: text(options, 'node'),
+      Stack: text(options, 'stack'),
     }
-    const restored = cli.client().json<RestoredVolume[]>('POST', '/backups/restore', { body, signal: cli.signal })
+    const restored = cli.client().call('POST /backups/restore', { body, signal: cli.signal })
     for (const volume of await withProgress(cli, restored)) {
       const owner = body.As !== undefined && volume.Stack ? `; it belongs to the stack ${volume.Stack}` : ''
       const kept = volume.KeptAs === '' ? '' : `; the replaced data is in the volume ${volume.KeptAs}`
@@ -323,16 +313,14 @@ async function restoreCluster(cli: Cli, options: OptionValues): Promise<number> 
   const body = {
     ...toTarget(cli, text(options, 'from'), options),
     RecoveryKey: readFile(options, 'keyFile'),
-    At: options['at'],
+    At: text(options, 'at'),
     NoVolumes: options['volumes'] === false,
-    ListenAddr: options['listenAddr'],
-    AdvertiseAddr: options['advertiseAddr'],
-    DataPathAddr: options['dataPathAddr'],
+    ListenAddr: text(options, 'listenAddr'),
+    AdvertiseAddr: text(options, 'advertiseAddr'),
+    DataPathAddr: text(options, 'dataPathAddr'),
   }
   let isComplete = true
-  const messages = cli
-    .client()
-    .messages<RecoveryMessage & { error?: string }>('POST', '/backups/restore-cluster', { body, signal: cli.signal })
+  const messages = cli.client().lines('POST /backups/restore-cluster', { body, signal: cli.signal })
   for await (const { Restored, Warning, Missing, error } of messages) {
     if (error !== undefined) throw internalError('restore-failed', `${error}; run the command again to continue`)
     if (Restored !== undefined) cli.stdout.write(`Restored ${Restored}\n`)

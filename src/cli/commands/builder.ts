@@ -22,19 +22,13 @@ const prune: CommandSpec = {
     const question = `WARNING! This will remove all ${all ? '' : 'dangling '}build cache. Are you sure you want to continue?`
     if (options['force'] !== true && !(await confirmed(cli, question))) return 0
     const keep = options['keepStorage'] as string | undefined
-    const report = await cli
-      .client()
-      .json<{ readonly CachesDeleted: readonly string[] | null; readonly SpaceReclaimed: number }>(
-        'POST',
-        '/build/prune',
-        {
-          query: {
-            all,
-            filters: parseFilters(options['filter'] as string[] | undefined),
-            'keep-storage': keep === undefined ? undefined : parseSize('keep-storage', keep),
-          },
-        },
-      )
+    const report = await cli.client().call('POST /build/prune', {
+      query: {
+        all,
+        filters: parseFilters(options['filter'] as string[] | undefined),
+        'keep-storage': keep === undefined ? undefined : parseSize('keep-storage', keep),
+      },
+    })
     const deleted = report.CachesDeleted ?? []
     if (deleted.length > 0) cli.stdout.write(`Deleted build cache objects:\n${deleted.join('\n')}\n\n`)
     cli.stdout.write(`Total reclaimed space: ${humanSize(report.SpaceReclaimed)}\n`)

@@ -1,5 +1,5 @@
 /** The command `essaim dashboard`, which docker does not have. */
-import type { DashboardLink, DashboardSession, DashboardStatus } from '../../shared/api-types/dashboard.ts'
+import type { DashboardSession, DashboardStatus } from '../../shared/api-types/dashboard.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
@@ -30,9 +30,9 @@ const enable: CommandSpec = {
   help: 'Let the managers serve the dashboard through the HTTP ingress',
   options: [{ flags: '--domain <string>', help: 'Host name whose DNS records lead to the managers' }],
   async run(cli, _args, { domain: Domain }) {
-    if (Domain === undefined)
+    if (typeof Domain !== 'string')
       throw invalidArgument('bad-option', '"--domain" is required: use a host name such as cluster.example.org')
-    printStatus(cli, await cli.client().json('POST', '/dashboard/enable', { body: { Domain } }))
+    printStatus(cli, await cli.client().call('POST /dashboard/enable', { body: { Domain } }))
     cli.stdout.write(
       'Its DNS records must lead to the managers, and to no worker. "essaim http status" shows its certificate.\n' +
         'To log in, run "essaim dashboard link USER". To create a user, run "essaim user add USER --role admin".\n',
@@ -44,13 +44,13 @@ const enable: CommandSpec = {
 const disable: CommandSpec = {
   name: 'disable',
   help: 'Stop serving the dashboard on the managers, and end all sessions',
-  run: async (cli) => printStatus(cli, await cli.client().json('POST', '/dashboard/disable')),
+  run: async (cli) => printStatus(cli, await cli.client().call('POST /dashboard/disable')),
 }
 
 const status: CommandSpec = {
   name: 'status',
   help: 'Show where the managers serve the dashboard',
-  run: async (cli) => printStatus(cli, await cli.client().json('GET', '/dashboard')),
+  run: async (cli) => printStatus(cli, await cli.client().call('GET /dashboard')),
 }
 
 const link: CommandSpec = {
@@ -59,7 +59,7 @@ const link: CommandSpec = {
   help: 'Print a link that logs you or another user in, once',
   options: [{ flags: '-q, --quiet', help: 'Only display the link, without a QR code' }],
   async run(cli, [User], { quiet }) {
-    const reply = await cli.client().json<DashboardLink>('POST', '/dashboard/links', { body: { User } })
+    const reply = await cli.client().call('POST /dashboard/links', { body: { User } })
     if (quiet !== true) {
       const { renderUnicodeCompact } = await import('uqr')
       // White on black in every terminal: not every camera reads an inverted code.
@@ -88,7 +88,7 @@ const sessions: CommandSpec = {
   help: 'List sessions and unused links',
   options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display IDs' }],
   async run(cli, _args, { format, quiet }) {
-    const listing = renderListing(await cli.client().json<DashboardSession[]>('GET', '/dashboard/sessions'), {
+    const listing = renderListing(await cli.client().call('GET /dashboard/sessions'), {
       fields: SESSION_FIELDS,
       columns: '{{.ID}}\t{{.User}}\t{{.Browser}}\t{{.Address}}\t{{.Created}}\t{{.Expires}}',
       format: format as string | undefined,
@@ -105,7 +105,7 @@ const logout: CommandSpec = {
   help: 'End sessions, or take back unused links',
   run: (cli, ids) =>
     forEach(cli, ids, async (id) => {
-      await cli.client().json('DELETE', `/dashboard/sessions/${encodeURIComponent(id)}`)
+      await cli.client().call('DELETE /dashboard/sessions/{id}', { params: { id } })
       cli.stdout.write(`${id}\n`)
     }),
 }

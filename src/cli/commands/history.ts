@@ -1,11 +1,12 @@
 /** The command `essaim history`. For the name of an image, it is `docker history`. */
-import { HISTORY_LEVELS, type History, type HistoryEntry } from '../../shared/api-types/history.ts'
+import { HISTORY_LEVELS, type HistoryEntry, type HistoryLevel } from '../../shared/api-types/history.ts'
 import { hasClass, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { history as imageHistory } from '../image/list.ts'
 import { formatChange, formatLocalTime } from '../output/history.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { parseInstant } from '../values.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 const OWN_OPTIONS = [
   { flags: '--level <string>', choices: HISTORY_LEVELS, help: 'Lowest level to show ("info", "warning", "error")' },
@@ -29,8 +30,14 @@ const history: CommandSpec = {
       const text = options[flag] as string | undefined
       return parseInstant(text, cli.now()) ?? text
     })
-    const query = { name, since, until, level: options['level'] as string, tail: options['tail'] as string }
-    const { Entries, Truncated } = await cli.client().json<History>('GET', '/history', { query })
+    const query = {
+      name,
+      since,
+      until,
+      level: options['level'] as HistoryLevel | undefined,
+      tail: new Flags(options).integer('tail'),
+    }
+    const { Entries, Truncated } = await cli.client().call('GET /history', { query })
     if (name !== undefined && Entries.length === 0 && !(await hasHistory(cli, name)))
       throw notFound('no-history', `no service, stack, node or volume ${name} has a history`)
     const format = options['format'] as string | undefined
@@ -47,8 +54,8 @@ const history: CommandSpec = {
 async function hasHistory(cli: Cli, name: string): Promise<boolean> {
   if (/[:/]/.test(name)) return false
   try {
-    const query = { name, since: 0, tail: 1 }
-    return (await cli.client().json<History>('GET', '/history', { query })).Entries.length > 0
+    const query = { name, since: '0', tail: 1 }
+    return (await cli.client().call('GET /history', { query })).Entries.length > 0
   } catch (error) {
     if (hasClass(error, 'not-found', 'unavailable')) return false
     throw error

@@ -1,19 +1,20 @@
 /** The commands `essaim http …`, which docker does not have. */
 import { sleep, systemClock } from '../../shared/base/clock.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../shared/api-types/http.ts'
+import type { AccessLogReply, HttpRoute, HttpStatus } from '../../shared/api-types/http.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } from '../http-certificates.ts'
 import { importCommand, importedCommands } from '../http-import.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderTable } from '../output/table.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 /** `enable` checks up to this many times whether all proxies run. It then prints the status. */
 const START_CHECKS = 15
 const START_PAUSE_MS = 200
 
-const readStatus = (cli: Cli): Promise<HttpStatus> => cli.client().json<HttpStatus>('GET', '/http')
+const readStatus = (cli: Cli): Promise<HttpStatus> => cli.client().call('GET /http')
 
 function warn(cli: Cli, warnings: readonly string[]): void {
   for (const warning of warnings) cli.stderr.write(`WARNING: ${warning}\n`)
@@ -48,10 +49,10 @@ const enable: CommandSpec = {
       ...certificateSettings(options),
       HttpPort: parsePort('--http-port', options['httpPort']),
       HttpsPort: parsePort('--https-port', options['httpsPort']),
-      RedirectToHttps: options['redirectToHttps'],
+      RedirectToHttps: new Flags(options).flag('redirect-to-https'),
       TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
     }
-    await cli.client().json('POST', '/http/enable', { body })
+    await cli.client().call('POST /http/enable', { body })
     for (let check = 1; ; check += 1) {
       await sleep(systemClock(), START_PAUSE_MS, cli.signal)
       const state = await readStatus(cli)
@@ -66,7 +67,7 @@ const disable: CommandSpec = {
   name: 'disable',
   help: 'Stop the HTTP ingress on every node; settings and certificates are kept',
   async run(cli) {
-    await cli.client().json('POST', '/http/disable')
+    await cli.client().call('POST /http/disable')
     cli.stdout.write('HTTP ingress: disabled\n')
     return 0
   },
@@ -144,9 +145,15 @@ const trace: CommandSpec = {
     { flags: '--header <list>', list: true, help: 'Header of the request ("Name: value")' },
     { flags: '--method <string>', help: 'Method of the request (default "GET")' },
   ],
-  async run(cli, [url = ''], { client, header, method }) {
-    const query = { url: url.includes('://') ? url : `https://${url}`, client, header, method }
-    const steps = await cli.client().json<TraceStep[]>('GET', '/http/trace', { query })
+  async run(cli, [url = ''], options) {
+    const flags = new Flags(options)
+    const query = {
+      url: url.includes('://') ? url : `https://${url}`,
+      client: flags.text('client'),
+      header: flags.list('header'),
+      method: flags.text('method'),
+    }
+    const steps = await cli.client().call('GET /http/trace', { query })
     cli.stdout.write(
       renderTable([['STEP', 'RESULT', 'DETAIL'], ...steps.map((each) => [each.Step, each.Result, each.Detail])]),
     )
@@ -171,8 +178,8 @@ const logs: CommandSpec = {
   help: 'Show the access log of a service or container, from all nodes',
   options: [LIST_FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }],
   async run(cli, [name = ''], options) {
-    const query = { tail: options['tail'] }
-    const reply = await cli.client().json<AccessLogReply>('GET', `/http/logs/${encodeURIComponent(name)}`, { query })
+    const query = { tail: new Flags(options).integer('tail') }
+    const reply = await cli.client().call('GET /http/logs/{name}', { params: { name }, query })
     const format = options['format'] as string | undefined
     const columns = allColumns(LOG_FIELDS)
     cli.stdout.write(renderListing(reply.Entries, { fields: LOG_FIELDS, columns, format, quiet: undefined }))

@@ -29,15 +29,14 @@ const rm: CommandSpec = {
   ],
   run: (cli, args, options) =>
     forEach(cli, args, async (reference) => {
-      const removed = await cli
-        .client()
-        .json<{ Deleted?: string; Untagged?: string }[]>('DELETE', imagePath(reference), {
-          query: {
-            force: options['force'] === true,
-            noprune: options['prune'] === false,
-            platforms: (options['platform'] as string[] | undefined)?.map((each) => platformQuery(each) ?? ''),
-          },
-        })
+      const removed = await cli.client().call('DELETE /images/{name...}', {
+        params: { name: reference },
+        query: {
+          force: options['force'] === true,
+          noprune: options['prune'] === false,
+          platforms: (options['platform'] as string[] | undefined)?.map((each) => platformQuery(each) ?? ''),
+        },
+      })
       for (const item of removed)
         cli.stdout.write(
           item.Deleted === undefined ? `Untagged: ${item.Untagged ?? ''}\n` : `Deleted: ${item.Deleted}\n`,
@@ -76,7 +75,8 @@ const inspect: CommandSpec = {
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (reference) =>
-        cli.client().json('GET', `${imagePath(reference)}/json`, {
+        cli.client().call('GET /images/{name...}/json', {
+          params: { name: reference },
           query: { platform: platformQuery(options['platform'] as string | undefined) },
         }),
       format: options['format'] as string | undefined,
@@ -103,13 +103,7 @@ const prune: CommandSpec = {
       ...parseFilters(options['filter'] as string[] | undefined),
       dangling: [options['all'] === true ? 'false' : 'true'],
     }
-    const report = await cli
-      .client()
-      .json<{ ImagesDeleted: { Deleted?: string; Untagged?: string }[] | null; SpaceReclaimed: number }>(
-        'POST',
-        '/images/prune',
-        { query: { filters } },
-      )
+    const report = await cli.client().call('POST /images/prune', { query: { filters } })
     const lines = (report.ImagesDeleted ?? []).map(({ Untagged, Deleted = '' }) =>
       Untagged === undefined ? `deleted: ${Deleted}` : `untagged: ${Untagged}`,
     )

@@ -98,11 +98,9 @@ async function loggedInAgain(cli: Cli, registry: string, known: Credentials): Pr
 }
 
 async function logIn(cli: Cli, registry: string, credentials: Credentials): Promise<void> {
-  const { Status, IdentityToken } = await cli
-    .client()
-    .json<{ Status: string; IdentityToken?: string }>('POST', '/auth', {
-      body: { ...credentials, serveraddress: registry },
-    })
+  const { Status, IdentityToken } = await cli.client().call('POST /auth', {
+    body: { ...credentials, serveraddress: registry },
+  })
   const token = IdentityToken ?? ''
   const plain = storeCredentials(
     cli.configDir,
@@ -177,13 +175,6 @@ const logout: CommandSpec = {
   },
 }
 
-interface SearchResult {
-  readonly name: string
-  readonly description: string
-  readonly star_count: number
-  readonly is_official: boolean
-}
-
 const MAX_DESCRIPTION = 45
 
 const search: CommandSpec = {
@@ -197,7 +188,7 @@ const search: CommandSpec = {
     { flags: '--no-trunc', help: "Don't truncate output" },
   ],
   async run(cli, [term = ''], options) {
-    const found = await cli.client().json<SearchResult[]>('GET', '/images/search', {
+    const found = await cli.client().call('GET /images/search', {
       query: { term, limit: options['limit'], filters: parseFilters(options['filter'] as string[] | undefined) },
       headers: { 'X-Registry-Auth': registryAuthOf(cli.configDir, term, 'anonymous') },
     })

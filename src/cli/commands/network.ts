@@ -118,7 +118,7 @@ const create: CommandSpec = {
   ],
   async run(cli, [name = ''], options) {
     const from = options['configFrom'] as string | undefined
-    const { Id, Warning } = await cli.client().json<{ Id: string; Warning?: string }>('POST', '/networks/create', {
+    const { Id, Warning } = await cli.client().call('POST /networks/create', {
       body: {
         Name: name,
         Driver: options['driver'],
@@ -149,7 +149,7 @@ const ls: CommandSpec = {
   configuredFormat: 'networksFormat',
   options: [...LIST_OPTIONS, { flags: '--no-trunc', help: 'Do not truncate the output' }],
   async run(cli, _args, options) {
-    const networks = await cli.client().json<NetworkObject[]>('GET', '/networks', {
+    const networks = await cli.client().call('GET /networks', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
     networks.sort((a, b) => a.Name.localeCompare(b.Name, 'en', { numeric: true }))
@@ -181,7 +181,9 @@ const inspect: CommandSpec = {
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (reference) =>
-        cli.client().json('GET', path(reference), { query: { verbose: options['verbose'] === true } }),
+        cli
+          .client()
+          .call('GET /networks/{id}', { params: { id: reference }, query: { verbose: options['verbose'] === true } }),
       format: options['format'] as string | undefined,
     }),
 }
@@ -268,11 +270,9 @@ const prune: CommandSpec = {
       ))
     )
       return 0
-    const { NetworksDeleted } = await cli
-      .client()
-      .json<{ NetworksDeleted: string[] | null }>('POST', '/networks/prune', {
-        query: { filters: parseFilters(options['filter'] as string[] | undefined) },
-      })
+    const { NetworksDeleted } = await cli.client().call('POST /networks/prune', {
+      query: { filters: parseFilters(options['filter'] as string[] | undefined) },
+    })
     if ((NetworksDeleted ?? []).length > 0)
       cli.stdout.write(`Deleted Networks:\n${(NetworksDeleted ?? []).join('\n')}\n\n`)
     return 0

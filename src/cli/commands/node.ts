@@ -7,7 +7,7 @@ import { renderNode } from '../output/node-pretty.ts'
 import { capitalised, renderTasks } from '../output/tasks.ts'
 import { INSPECT_FORMAT, LIST_FORMAT } from '../shared-options.ts'
 import { ADDRESS_OPTIONS, checkAvailability, PACKAGE_OPTIONS } from '../swarm-spec.ts'
-import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
+import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { inspectObjects } from '../inspect.ts'
 import { forEach } from '../each.ts'
 import { parseFilters, parsePairs } from '../values.ts'
@@ -21,9 +21,9 @@ export const LIST_OPTIONS: readonly OptionSpec[] = [
 /** Resolves `self` to the id of the node that the client is connected to. */
 export async function nodeReference(client: EngineClient, reference: string): Promise<string> {
   if (reference !== 'self') return reference
-  const { Swarm } = await client.json<{ Swarm: { NodeID: string } }>('GET', '/info')
+  const { Swarm } = await client.call('GET /info')
   // Without an id, the node is not in a swarm. `GET /nodes` then fails, so the user sees the engine's error message.
-  if (Swarm.NodeID === '') await client.json('GET', '/nodes')
+  if (Swarm.NodeID === '') await client.call('GET /nodes')
   return Swarm.NodeID
 }
 
@@ -35,13 +35,10 @@ const ls: CommandSpec = {
   options: LIST_OPTIONS,
   async run(cli, _args, options) {
     const client = cli.client()
-    const nodes = await client.json<NodeObject[]>('GET', '/nodes', {
+    const nodes = await client.call('GET /nodes', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
-    const info = await client.json<{ Swarm: { NodeID: string; Cluster?: { TLSInfo?: TlsInfo } | null } }>(
-      'GET',
-      '/info',
-    )
+    const info = await client.call('GET /info')
     const fields: Fields<NodeObject> = {
       ID: ['ID', (node) => node.ID],
       Self: ['', (node) => node.ID === info.Swarm.NodeID],
@@ -100,9 +97,7 @@ const inspect: CommandSpec = {
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: async (reference) =>
-        cli
-          .client()
-          .json<NodeObject>('GET', `/nodes/${encodeURIComponent(await nodeReference(cli.client(), reference))}`),
+        cli.client().call('GET /nodes/{id}', { params: { id: await nodeReference(cli.client(), reference) } }),
       format: options['format'] as string | undefined,
       pretty: options['pretty'] === true ? renderNode : undefined,
     }),
@@ -114,11 +109,9 @@ async function updateNode(
   change: (spec: NodeObject['Spec']) => NodeObject['Spec'],
 ): Promise<void> {
   const client = cli.client()
-  const node = await client.json<NodeObject>(
-    'GET',
-    `/nodes/${encodeURIComponent(await nodeReference(client, reference))}`,
-  )
-  await client.json('POST', `/nodes/${node.ID}/update`, {
+  const node = await client.call('GET /nodes/{id}', { params: { id: await nodeReference(client, reference) } })
+  await client.call('POST /nodes/{id}/update', {
+    params: { id: node.ID },
     query: { version: node.Version.Index },
     body: change(node.Spec),
   })
@@ -171,8 +164,8 @@ const drain: CommandSpec = {
   async run(cli, [reference = ''], { dryRun, failure }) {
     if (failure === true && dryRun !== true) throw invalidArgument('flag', '--failure needs --dry-run')
     const { awaitDrain } = await import('../swarm-volumes.ts')
-    const path = `/nodes/${encodeURIComponent(await nodeReference(cli.client(), reference))}`
-    const node = await cli.client().json<NodeObject>('GET', path)
+    const params = { id: await nodeReference(cli.client(), reference) }
+    const node = await cli.client().call('GET /nodes/{id}', { params })
     if (dryRun === true) {
       const { showForecast } = await import('../node-forecast.ts')
       return await showForecast(cli, node, failure === true ? 'failure' : 'drain')
@@ -182,7 +175,7 @@ const drain: CommandSpec = {
     const tasks = await listTasks(cli, { node: [ID] })
     await updateNode(cli, ID, (spec) => ({ ...spec, Availability: 'drain' }))
     const staying = await awaitDrain(cli, ID, async () => {
-      const { Spec, Status } = await cli.client().json<NodeObject>('GET', path)
+      const { Spec, Status } = await cli.client().call('GET /nodes/{id}', { params })
       if (Spec.Availability !== 'drain') throw failedPrecondition('drain-ended', `node ${name} is no longer drained`)
       if (Status.State === 'down')
         throw failedPrecondition('node-down', `node ${name} is down, so nothing can leave it`)
@@ -205,12 +198,12 @@ const drain: CommandSpec = {
 }
 
 const listTasks = (cli: Cli, filters: Readonly<Record<string, readonly string[]>>): Promise<TaskObject[]> =>
-  cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters } })
+  cli.client().call('GET /tasks', { query: { filters } })
 
 /** Returns the names of the tasks' services that are down because no node takes them, each with the reason. */
 async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<readonly string[]> {
   const wanted = await listTasks(cli, { 'desired-state': ['ready', 'running'] })
-  const services = await cli.client().json<ServiceObject[]>('GET', '/services')
+  const services = await cli.client().call('GET /services')
   const isRefused = ({ Status }: TaskObject): boolean => Status.Err?.startsWith('no suitable node') === true
   return services.flatMap(({ ID, Spec }) => {
     const own = wanted.filter(({ ServiceID }) => ServiceID === ID)
@@ -223,7 +216,7 @@ async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<rea
 
 /** Returns a sentence if the other managers have no majority without this node. */
 async function formatQuorumWarning(cli: Cli, nodeId: string): Promise<string> {
-  const managers = (await cli.client().json<NodeObject[]>('GET', '/nodes')).filter(({ ManagerStatus }) => ManagerStatus)
+  const managers = (await cli.client().call('GET /nodes')).filter(({ ManagerStatus }) => ManagerStatus)
   const others = managers.filter(
     ({ ID, ManagerStatus }) => ID !== nodeId && ManagerStatus?.Reachability === 'reachable',
   )
@@ -244,10 +237,7 @@ const roleChange = (
   run: (cli, args) =>
     forEach(cli, args, async (reference) => {
       const client = cli.client()
-      const node = await client.json<NodeObject>(
-        'GET',
-        `/nodes/${encodeURIComponent(await nodeReference(client, reference))}`,
-      )
+      const node = await client.call('GET /nodes/{id}', { params: { id: await nodeReference(client, reference) } })
       if (node.Spec.Role === role) {
         cli.stdout.write(`${already(node.ID)}\n`)
         return
@@ -303,15 +293,12 @@ const ps: CommandSpec = {
     const client = cli.client()
     const ids = await Promise.all(
       (args.length === 0 ? ['self'] : args).map(async (reference) => {
-        const node = await client.json<NodeObject>(
-          'GET',
-          `/nodes/${encodeURIComponent(await nodeReference(client, reference))}`,
-        )
+        const node = await client.call('GET /nodes/{id}', { params: { id: await nodeReference(client, reference) } })
         return node.ID
       }),
     )
     const filters = { ...parseFilters(options['filter'] as string[] | undefined), node: ids }
-    const tasks = await client.json<TaskObject[]>('GET', '/tasks', { query: { filters } })
+    const tasks = await client.call('GET /tasks', { query: { filters } })
     cli.stdout.write(await tasksText(cli, tasks, options))
     return 0
   },
@@ -324,10 +311,7 @@ export async function tasksText(
   options: Readonly<Record<string, unknown>>,
 ): Promise<string> {
   const client = cli.client()
-  const [nodes, services] = await Promise.all([
-    client.json<NodeObject[]>('GET', '/nodes'),
-    client.json<ServiceObject[]>('GET', '/services'),
-  ])
+  const [nodes, services] = await Promise.all([client.call('GET /nodes'), client.call('GET /services')])
   return renderTasks(tasks, {
     nowMs: cli.now(),
     noResolve: options['resolve'] === false,

@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { PassThrough, type Readable } from 'node:stream'
 import { canceled, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
-import type { Plugin, PluginPrivilege } from '../../shared/api-types/plugins.ts'
+import type { Plugin } from '../../shared/api-types/plugins.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { checkReference, taggedImage } from '../../shared/syntax/image-reference.ts'
 import { inspectObjects } from '../inspect.ts'
 import { printListing, type Fields } from '../output/listing.ts'
-import { showProgress, type ProgressLine } from '../output/progress.ts'
+import { showProgress } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { CONTENT_TRUST, INSPECT_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
@@ -32,7 +32,7 @@ function done(cli: Cli, line: string): number {
 }
 
 interface Download {
-  readonly route: string
+  readonly route: 'POST /plugins/pull' | 'POST /plugins/{name...}/upgrade'
   readonly name: string
   readonly remote: string
   readonly grantAll: boolean
@@ -44,14 +44,14 @@ interface Download {
 async function download(cli: Cli, { route, name, remote, grantAll, warning = '' }: Download): Promise<void> {
   checkReference(remote)
   const call = { query: { remote, name }, headers: credentialsFor(cli, remote), signal: cli.signal }
-  const privileges = (await cli.client().json<PluginPrivilege[] | null>('GET', '/plugins/privileges', call)) ?? []
+  const privileges = (await cli.client().call('GET /plugins/privileges', call)) ?? []
   // Control characters from the registry could erase lines of the question.
   const lines = privileges.map(({ Name, Value }) => ` - ${Name}: [${toPlainText(Value.join(' '))}]\n`)
   const request = `Plugin "${remote}" is requesting the following privileges:\n${lines.join('')}Do you grant the above permissions?`
   const question = [warning, grantAll || lines.length === 0 ? '' : request].filter((part) => part !== '').join('\n')
   if (question !== '' && !(await confirmed(cli, question)))
     throw canceled('plugin-not-granted', `permission denied while installing plugin ${remote}`)
-  await showProgress(cli.client().messages<ProgressLine>('POST', route, { ...call, body: privileges }), cli.stdout, {
+  await showProgress(cli.client().lines(route, { ...call, params: { name }, body: privileges }), cli.stdout, {
     quiet: false,
   })
 }
@@ -69,7 +69,12 @@ const install: CommandSpec = {
   ],
   async run(cli, [remote = '', ...settings], options) {
     const name = (options['alias'] as string | undefined) ?? taggedImage(remote.replace(/@.*/, ''))
-    await download(cli, { route: '/plugins/pull', name, remote, grantAll: options['grantAllPermissions'] === true })
+    await download(cli, {
+      route: 'POST /plugins/pull',
+      name,
+      remote,
+      grantAll: options['grantAllPermissions'] === true,
+    })
     try {
       if (settings.length > 0) await cli.client().json('POST', `${path(name)}/set`, { body: settings })
     } catch (error) {
@@ -97,7 +102,7 @@ const upgrade: CommandSpec = {
       Name: name,
       Enabled,
       PluginReference = name,
-    } = await cli.client().json<Plugin>('GET', `${path(reference)}/json`)
+    } = await cli.client().call('GET /plugins/{name...}/json', { params: { name: reference } })
     if (Enabled) throw failedPrecondition('plugin-enabled', 'the plugin must be disabled before upgrading')
     const old = taggedImage(PluginReference)
     const remote = taggedImage(given ?? PluginReference)
@@ -105,7 +110,7 @@ const upgrade: CommandSpec = {
     const warning =
       old === remote || options['skipRemoteCheck'] === true ? '' : 'Plugin images do not match, are you sure?'
     await download(cli, {
-      route: `${path(name)}/upgrade`,
+      route: 'POST /plugins/{name...}/upgrade',
       name,
       remote,
       warning,
@@ -151,7 +156,7 @@ const push: CommandSpec = {
   options: [CONTENT_TRUST],
   async run(cli, [name = '']) {
     const call = { headers: credentialsFor(cli, name), signal: cli.signal }
-    await showProgress(cli.client().messages<ProgressLine>('POST', `${path(name)}/push`, call), cli.stdout, {
+    await showProgress(cli.client().lines('POST /plugins/{name...}/push', { ...call, params: { name } }), cli.stdout, {
       quiet: false,
     })
     return 0
@@ -197,7 +202,7 @@ const ls: CommandSpec = {
   configuredFormat: 'pluginsFormat',
   options: [...LIST_OPTIONS, { flags: '--no-trunc', help: "Don't truncate output" }],
   async run(cli, _args, options) {
-    const plugins = await cli.client().json<Plugin[]>('GET', '/plugins', {
+    const plugins = await cli.client().call('GET /plugins', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
     const whole = options['trunc'] === false
@@ -224,7 +229,7 @@ const inspect: CommandSpec = {
   options: [INSPECT_FORMAT],
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
-      get: (name) => cli.client().json('GET', `${path(name)}/json`),
+      get: (name) => cli.client().call('GET /plugins/{name...}/json', { params: { name } }),
       format: options['format'] as string | undefined,
     }),
 }

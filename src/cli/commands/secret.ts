@@ -56,7 +56,7 @@ function createCommand(kind: Kind): CommandSpec {
       if (file !== undefined && driver !== undefined)
         throw invalidArgument('file', 'When using secret driver secret data must be empty')
       const data = file === undefined ? undefined : await readData(cli, kind, file)
-      const { ID } = await cli.client().json<{ ID: string }>('POST', `/${kind}s/create`, {
+      const { ID } = await cli.client().call(`POST /${kind}s/create`, {
         body: {
           Name: name,
           Labels: parsePairs(options['label'] as string[] | undefined),
@@ -79,11 +79,9 @@ function lsCommand(kind: Kind): CommandSpec {
     configuredFormat: `${kind}Format`,
     options: LIST_OPTIONS,
     async run(cli, _args, options) {
-      const objects = await cli
-        .client()
-        .json<(NamedObject & { Spec: { Driver?: { Name: string } } })[]>('GET', `/${kind}s`, {
-          query: { filters: parseFilters(options['filter'] as string[] | undefined) },
-        })
+      const objects = await cli.client().call(`GET /${kind}s`, {
+        query: { filters: parseFilters(options['filter'] as string[] | undefined) },
+      })
       const ago = (instant: string): string =>
         `${humanDuration((cli.now() - Date.parse(instant)) / 1000).toLowerCase()} ago`
       const fields: Fields<(typeof objects)[number]> = {
@@ -112,13 +110,7 @@ function inspectCommand(kind: Kind): CommandSpec {
     options: [INSPECT_FORMAT, { flags: '--pretty', help: 'Print the information in a human friendly format' }],
     run: (cli, args, options) =>
       inspectObjects(cli, args, {
-        get: (reference) =>
-          cli
-            .client()
-            .json<NamedObject & { Spec: { Data?: string; Driver?: { Name: string } } }>(
-              'GET',
-              `/${kind}s/${encodeURIComponent(reference)}`,
-            ),
+        get: (reference) => cli.client().call(`GET /${kind}s/{id}`, { params: { id: reference } }),
         format: options['format'] as string | undefined,
         pretty: options['pretty'] === true ? (object) => pretty(kind, object) : undefined,
       }),
@@ -149,7 +141,7 @@ function rmCommand(kind: Kind): CommandSpec {
     help: `Remove one or more ${kind}s`,
     run: (cli, args) =>
       forEach(cli, args, async (reference) => {
-        await cli.client().json('DELETE', `/${kind}s/${encodeURIComponent(reference)}`)
+        await cli.client().call(`DELETE /${kind}s/{id}`, { params: { id: reference } })
         cli.stdout.write(`${reference}\n`)
       }),
   }

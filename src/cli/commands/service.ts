@@ -17,7 +17,7 @@ import type { FileIdLookup } from '../service/values.ts'
 import { historyCommand } from '../service/versions.ts'
 import type { Json } from '../parse/given-flags.ts'
 import { INSPECT_FORMAT } from '../shared-options.ts'
-import type { NamedObject, ServiceObject, ServiceSpecObject, TaskObject } from '../swarm-types.ts'
+import type { ServiceObject, ServiceSpecObject } from '../swarm-types.ts'
 import type { PortConfigObject } from '../../shared/syntax/ports.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, nodeReference, TASK_LIST_OPTIONS, tasksText } from './node.ts'
@@ -28,7 +28,7 @@ const DETACHABLE = [
 
 function lookupOf(client: EngineClient): FileIdLookup {
   const find = async (kind: 'secret' | 'config', name: string): Promise<string> => {
-    const found = await client.json<NamedObject[]>('GET', `/${kind}s`, { query: { filters: { name: [name] } } })
+    const found = await client.call(`GET /${kind}s`, { query: { filters: { name: [name] } } })
     const object = found.find(({ Spec }) => Spec.Name === name)
     if (object === undefined) throw notFound(kind, `${kind} not found: ${name}`)
     return object.ID
@@ -38,9 +38,7 @@ function lookupOf(client: EngineClient): FileIdLookup {
 
 /** Returns a service by its name or id. */
 async function fetchService(client: EngineClient, reference: string): Promise<ServiceObject> {
-  return client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`, {
-    query: { insertDefaults: false },
-  })
+  return client.call('GET /services/{id}', { params: { id: reference }, query: { insertDefaults: false } })
 }
 
 async function converge(cli: Cli, id: string, options: OptionValues, name?: string): Promise<void> {
@@ -62,7 +60,7 @@ const create: CommandSpec = {
     const client = cli.client()
     const spec = await specOfFlags(image, args, options, cli.env, lookupOf(client))
     const auth = options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined
-    const created = await client.json<{ ID: string; Warnings?: readonly string[] | null }>('POST', '/services/create', {
+    const created = await client.call('POST /services/create', {
       query: { resolveImage: options['resolveImage'] === false ? '0' : undefined },
       body: spec,
       headers: { ...(auth !== undefined && { 'X-Registry-Auth': auth }) },
@@ -88,18 +86,17 @@ async function sendUpdate(
   spec: Json | ServiceSpecObject,
   extras: UpdateExtras = {},
 ): Promise<void> {
-  const reply = await cli
-    .client()
-    .json<{ Warnings?: readonly string[] | null } | undefined>('POST', `/services/${service.ID}/update`, {
-      query: {
-        version: service.Version.Index,
-        registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
-        rollback: extras.rollback,
-        resolveImage: extras.resolveImage === true ? undefined : '0',
-      },
-      body: spec,
-      headers: { ...(extras.auth !== undefined && { 'X-Registry-Auth': extras.auth }) },
-    })
+  const reply = await cli.client().call('POST /services/{id}/update', {
+    params: { id: service.ID },
+    query: {
+      version: service.Version.Index,
+      registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
+      rollback: extras.rollback,
+      resolveImage: extras.resolveImage === true ? undefined : '0',
+    },
+    body: spec,
+    headers: { ...(extras.auth !== undefined && { 'X-Registry-Auth': extras.auth }) },
+  })
   for (const warning of reply?.Warnings ?? []) cli.stderr.write(`${warning}\n`)
 }
 
@@ -115,8 +112,7 @@ const update: CommandSpec = {
     const client = cli.client()
     const service = await fetchService(client, reference)
     const network = async (name: string): Promise<string> =>
-      (await client.json<{ Id: string }>('GET', `/networks/${encodeURIComponent(name)}`, { query: { scope: 'swarm' } }))
-        .Id
+      (await client.call('GET /networks/{id}', { params: { id: name }, query: { scope: 'swarm' } })).Id
     if (options['rollback'] === true && Object.keys(options).some((name) => !WITH_ROLLBACK.has(name)))
       throw invalidArgument('rollback', 'other flags may not be combined with --rollback')
     if (options['rollback'] === true) await sendUpdate(cli, service, service.Spec, { rollback: 'previous' })
@@ -231,7 +227,7 @@ const ls: CommandSpec = {
   configuredFormat: 'servicesFormat',
   options: LIST_OPTIONS,
   async run(cli, _args, options) {
-    const services = await cli.client().json<ServiceObject[]>('GET', '/services', {
+    const services = await cli.client().call('GET /services', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined), status: true },
     })
     services.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
@@ -268,7 +264,7 @@ const ps: CommandSpec = {
       }
     }
     if (services.length > 0) {
-      const tasks = await client.json<TaskObject[]>('GET', '/tasks', {
+      const tasks = await client.call('GET /tasks', {
         query: { filters: { ...filters, service: services.map(({ ID }) => ID) } },
       })
       cli.stdout.write(await tasksText(cli, tasks, options['quiet'] === true ? { ...options, trunc: false } : options))
@@ -281,7 +277,7 @@ const ps: CommandSpec = {
 }
 
 async function networkNames(client: EngineClient): Promise<ReadonlyMap<string, string>> {
-  const networks = await client.json<{ Id: string; Name: string }[]>('GET', '/networks')
+  const networks = await client.call('GET /networks')
   return new Map(networks.map(({ Id, Name }) => [Id, Name]))
 }
 
@@ -301,7 +297,7 @@ const inspect: CommandSpec = {
       get: (reference) =>
         cli
           .client()
-          .json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`, { query: { insertDefaults: true } })
+          .call('GET /services/{id}', { params: { id: reference }, query: { insertDefaults: true } })
           .catch((error: unknown) => {
             throw (error as { class?: string }).class === 'not-found'
               ? notFound('service', `Error: no such service: ${reference}`)

@@ -10,14 +10,13 @@ import { LIST_FORMAT } from '../shared-options.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
-import { releasePath } from '../stack/follow.ts'
 import { disconnect, stackGit, stackUpdate } from '../stack/git.ts'
 import { loadComposeFiles } from '../../shared/compose/load.ts'
 import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { checkName, COMPOSE_FILE } from '../stack/options.ts'
 import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
-import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
+import type { ServiceObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
@@ -40,7 +39,7 @@ async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
 async function listUnfinished(cli: Cli): Promise<readonly NewestRelease[]> {
   const all = await cli
     .client()
-    .json<NewestRelease[]>('GET', '/stacks')
+    .call('GET /stacks')
     .catch(() => [])
   return all.filter(isUnfinished)
 }
@@ -51,9 +50,7 @@ const ls: CommandSpec = {
   help: 'List stacks',
   options: [LIST_FORMAT],
   async run(cli, _args, options) {
-    const services = await cli
-      .client()
-      .json<ServiceObject[]>('GET', '/services', { query: { filters: { label: [NAMESPACE_LABEL] } } })
+    const services = await cli.client().call('GET /services', { query: { filters: { label: [NAMESPACE_LABEL] } } })
     const counts = new Map<string, number>()
     for (const { Spec } of services) {
       const name = Spec.Labels?.[NAMESPACE_LABEL] ?? ''
@@ -84,7 +81,7 @@ const ps: CommandSpec = {
   options: TASK_LIST_OPTIONS,
   async run(cli, [namespace = ''], options) {
     const filters = ofStack(namespace, parseFilters(options['filter'] as string[] | undefined))
-    const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters } })
+    const tasks = await cli.client().call('GET /tasks', { query: { filters } })
     if (tasks.length === 0) throw notFound('stack', `nothing found in stack: ${namespace}`)
     cli.stdout.write(await tasksText(cli, tasks, options))
     return 0
@@ -99,7 +96,7 @@ const services: CommandSpec = {
   options: LIST_OPTIONS,
   async run(cli, [namespace = ''], options) {
     const filters = ofStack(namespace, parseFilters(options['filter'] as string[] | undefined))
-    const found = await cli.client().json<ServiceObject[]>('GET', '/services', { query: { filters, status: true } })
+    const found = await cli.client().call('GET /services', { query: { filters, status: true } })
     if (found.length === 0) {
       cli.stderr.write(`Nothing found in stack: ${namespace}\n`)
       return 0
@@ -144,10 +141,10 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
   }
   const query = { filters: ofStack(namespace) }
   const [found, networks, secrets, configs] = await Promise.all([
-    client.json<ServiceObject[]>('GET', '/services', { query }),
-    client.json<{ Id: string; Name: string }[]>('GET', '/networks', { query }),
-    client.json<NamedObject[]>('GET', '/secrets', { query }),
-    client.json<NamedObject[]>('GET', '/configs', { query }),
+    client.call('GET /services', { query }),
+    client.call('GET /networks', { query }),
+    client.call('GET /secrets', { query }),
+    client.call('GET /configs', { query }),
   ])
   const release = found.length === 0 ? (await listUnfinished(cli)).find(({ Stack }) => Stack === namespace) : undefined
   if (release === undefined && found.length + networks.length + secrets.length + configs.length === 0) {
@@ -179,7 +176,9 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
 async function cancelRelease(cli: Cli, release: NewestRelease): Promise<void> {
   cli.stdout.write(`Cancelling release ${release.Number} of ${release.Stack}\n`)
   try {
-    await cli.client().json('POST', `${releasePath(release)}/cancel`)
+    await cli
+      .client()
+      .call('POST /stacks/{name}/releases/{number}/cancel', { params: { name: release.Stack, number: release.Number } })
   } catch (error) {
     // The removal of its network may have ended it already.
     if (!(error instanceof EssaimError && error.class === 'conflict')) throw error
@@ -188,7 +187,7 @@ async function cancelRelease(cli: Cli, release: NewestRelease): Promise<void> {
 
 async function untilGone(cli: Cli, namespace: string): Promise<void> {
   for (;;) {
-    const tasks = await cli.client().json<TaskObject[]>('GET', '/tasks', { query: { filters: ofStack(namespace) } })
+    const tasks = await cli.client().call('GET /tasks', { query: { filters: ofStack(namespace) } })
     if (
       tasks.every(({ Status }) =>
         ['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'].includes(Status.State),

@@ -1,13 +1,14 @@
 /** The commands `essaim status` and `essaim alert …`, which docker does not have. */
 import { readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
-import { ALERT_FORMATS, type AlertTarget, type AlertTestReply } from '../../shared/api-types/status.ts'
+import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.ts'
 import type { ClusterStatus, Problem } from '../../shared/api-types/status.ts'
 import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 const PROBLEM_FIELDS: Fields<Problem> = {
   ID: ['ID', ({ ID }) => ID],
@@ -37,7 +38,7 @@ const status: CommandSpec = {
   help: "List the cluster's problems; the exit status is 0 only if there is none",
   options: [LIST_FORMAT],
   async run(cli, _args, options) {
-    const state = await cli.client().json<ClusterStatus>('GET', '/status')
+    const state = await cli.client().call('GET /status')
     const format = options['format'] as string | undefined
     const listing = { fields: PROBLEM_FIELDS, columns: '{{.Severity}}\t{{.Kind}}\t{{.Name}}\t{{.Message}}', format }
     if (state.Maintenance && !format) cli.stdout.write(`${state.Maintenance}\n\n`)
@@ -46,8 +47,7 @@ const status: CommandSpec = {
   },
 }
 
-const targetPath = (name: string): string => `/alerts/${encodeURIComponent(name)}`
-const listTargets = (cli: Cli): Promise<AlertTarget[]> => cli.client().json<AlertTarget[]>('GET', '/alerts')
+const listTargets = (cli: Cli): Promise<readonly AlertTarget[]> => cli.client().call('GET /alerts')
 
 const add: CommandSpec = {
   name: 'add',
@@ -60,16 +60,18 @@ const add: CommandSpec = {
     { flags: '--to <list>', list: true, help: 'Recipient of e-mails' },
     { flags: '--type <string>', choices: ALERT_FORMATS, help: `${ALERT_FORMATS.join(', ')} (default: by the URL)` },
   ],
-  async run(cli, [url = ''], { name, type, to, from, caCert }) {
+  async run(cli, [url = ''], options) {
+    const flags = new Flags(options)
+    const caCert = flags.text('ca-cert')
     const body = {
       URL: url === '-' ? (await text(cli.stdin)).trim() : url,
-      Name: name,
-      Format: type,
-      To: to,
-      From: from,
+      Name: flags.text('name'),
+      Format: flags.text('type'),
+      To: flags.list('to'),
+      From: flags.text('from'),
       CA: typeof caCert === 'string' ? readFileSync(caCert, 'utf8') : undefined,
     }
-    const { Name } = await cli.client().json<AlertTarget>('POST', '/alerts/create', { body })
+    const { Name } = await cli.client().call('POST /alerts/create', { body })
     cli.stdout.write(`${Name}\n`)
     return 0
   },
@@ -105,7 +107,7 @@ const rm: CommandSpec = {
   help: 'Remove one or more targets',
   run: (cli, names) =>
     forEach(cli, names, async (name) => {
-      await cli.client().json('DELETE', targetPath(name))
+      await cli.client().call('DELETE /alerts/{name}', { params: { name } })
       cli.stdout.write(`${name}\n`)
     }),
 }
@@ -119,7 +121,7 @@ const test: CommandSpec = {
     if (names.length === 0)
       throw failedPrecondition('no-alert-target', 'there is no target: run "essaim alert add URL"')
     return forEach(cli, names, async (name) => {
-      const reply = await cli.client().json<AlertTestReply>('POST', `${targetPath(name)}/test`)
+      const reply = await cli.client().call('POST /alerts/{name}/test', { params: { name } })
       if (reply.Error !== '') throw unavailable('alert-undelivered', `${name}: ${reply.Error}`)
       cli.stdout.write(`${name}: sent\n`)
     })

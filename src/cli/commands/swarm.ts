@@ -4,16 +4,8 @@ import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
 import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'
-import { specWithFlags, unlockKeyHint, type SwarmObject } from '../swarm-spec.ts'
+import { specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
-
-interface Info {
-  readonly Swarm: {
-    readonly NodeID: string
-    readonly NodeAddr: string
-    readonly RemoteManagers: readonly { readonly NodeID: string; readonly Addr: string }[] | null
-  }
-}
 
 /** Flags for the cluster's settings, which init, update and ca share. */
 const SPEC_OPTIONS: readonly OptionSpec[] = [
@@ -39,10 +31,7 @@ const SPEC_OPTIONS: readonly OptionSpec[] = [
 
 async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const client = cli.client()
-  const [swarm, info] = await Promise.all([
-    client.json<SwarmObject>('GET', '/swarm'),
-    client.json<Info>('GET', '/info'),
-  ])
+  const [swarm, info] = await Promise.all([client.call('GET /swarm'), client.call('GET /info')])
   const address = info.Swarm.RemoteManagers?.find(({ NodeID }) => NodeID === info.Swarm.NodeID)?.Addr ?? ''
   const token = role === 'worker' ? swarm.JoinTokens.Worker : swarm.JoinTokens.Manager
   return `To add a ${role} to this swarm, run the following command:\n\n    essaim swarm join --token ${token} ${address}\n\n`
@@ -101,7 +90,7 @@ const join: CommandSpec = {
     const client = cli.client()
     const token = options['token'] === '-' ? (await text(cli.stdin)).trim() : String(options['token'] ?? '')
     await joinSwarm(client, args, token, options)
-    const info = await client.json<{ Swarm: { ControlAvailable: boolean } }>('GET', '/info')
+    const info = await client.call('GET /info')
     cli.stdout.write(`This node joined a swarm as a ${info.Swarm.ControlAvailable ? 'manager' : 'worker'}.\n`)
     return 0
   },
@@ -121,7 +110,7 @@ const joinToken: CommandSpec = {
     const [role] = args
     if (role !== 'worker' && role !== 'manager') throw invalidArgument('role', `unknown role ${role ?? ''}`)
     if (options['rotate'] === true) {
-      const swarm = await client.json<SwarmObject>('GET', '/swarm')
+      const swarm = await client.call('GET /swarm')
       const rotate = role === 'worker' ? { rotateWorkerToken: true } : { rotateManagerToken: true }
       await client.json('POST', '/swarm/update', {
         query: { version: swarm.Version.Index, ...rotate },
@@ -130,7 +119,7 @@ const joinToken: CommandSpec = {
       if (options['quiet'] !== true) cli.stdout.write(`Successfully rotated ${role} join token.\n\n`)
     }
     if (options['quiet'] === true) {
-      const { JoinTokens } = await client.json<SwarmObject>('GET', '/swarm')
+      const { JoinTokens } = await client.call('GET /swarm')
       cli.stdout.write(`${role === 'worker' ? JoinTokens.Worker : JoinTokens.Manager}\n`)
       return 0
     }
@@ -157,7 +146,7 @@ const update: CommandSpec = {
   needsFlags: true,
   async run(cli, _args, options) {
     const client = cli.client()
-    const swarm = await client.json<SwarmObject>('GET', '/swarm')
+    const swarm = await client.call('GET /swarm')
     const locked = swarm.Spec.EncryptionConfig.AutoLockManagers === true
     await client.json('POST', '/swarm/update', {
       query: { version: swarm.Version.Index },
@@ -179,7 +168,7 @@ const unlockKey: CommandSpec = {
   async run(cli, _args, options) {
     const client = cli.client()
     if (options['rotate'] === true) {
-      const swarm = await client.json<SwarmObject>('GET', '/swarm')
+      const swarm = await client.call('GET /swarm')
       if (swarm.Spec.EncryptionConfig.AutoLockManagers !== true)
         throw invalidArgument('autolock', 'cannot rotate because autolock is not turned on')
       await client.json('POST', '/swarm/update', {
@@ -188,7 +177,7 @@ const unlockKey: CommandSpec = {
       })
       if (options['quiet'] !== true) cli.stdout.write('Successfully rotated manager unlock key.\n\n')
     }
-    const { UnlockKey } = await client.json<{ UnlockKey: string }>('GET', '/swarm/unlockkey')
+    const { UnlockKey } = await client.call('GET /swarm/unlockkey')
     if (UnlockKey === '') throw invalidArgument('autolock', 'no unlock key is set')
     cli.stdout.write(options['quiet'] === true ? `${UnlockKey}\n` : await unlockKeyHint(client))
     return 0
@@ -201,7 +190,7 @@ const unlock: CommandSpec = {
   async run(cli) {
     const {
       Swarm: { LocalNodeState },
-    } = await cli.client().json<{ Swarm: { LocalNodeState: string } }>('GET', '/info')
+    } = await cli.client().call('GET /info')
     if (LocalNodeState === 'inactive') throw failedPrecondition('swarm', 'Error: This node is not part of a swarm')
     if (LocalNodeState !== 'locked') throw failedPrecondition('swarm', 'Error: swarm is not locked')
     if (cli.stdin.isTTY) cli.stdout.write('Please enter unlock key: ')

@@ -1,8 +1,6 @@
 /** The commands `essaim system …`, and `info`, `version`, `events`. */
 import { once } from 'node:events'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
-import type { DiskUsageReply } from '../../shared/api-types/disk-usage.ts'
-import type { SystemInfo, VersionReply } from '../../shared/api-types/system.ts'
 import type { Finding, Verdict } from '../../machines/preflight/index.ts'
 import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
@@ -34,7 +32,7 @@ const info: CommandSpec = {
     const client = { version: VERSION, context: contextName(cli), debug: false }
     const answer = await cli
       .client()
-      .json<SystemInfo>('GET', '/info')
+      .call('GET /info')
       .catch((error: unknown) => error as Error)
     const failed = answer instanceof Error
     if (format !== undefined && format !== '') {
@@ -66,7 +64,7 @@ const version: CommandSpec = {
   options: [FORMAT],
   async run(cli, _args, options) {
     const client = cli.client()
-    const server = await client.json<VersionReply>('GET', '/version').catch((error: unknown) => error as Error)
+    const server = await client.call('GET /version').catch((error: unknown) => error as Error)
     const failed = server instanceof Error
     const minor = failed ? NEWEST_API_VERSION : await client.version()
     const versions: Versions = {
@@ -100,7 +98,7 @@ const df: CommandSpec = {
   help: 'Show docker disk usage',
   options: [LIST_FORMAT, { flags: '-v, --verbose', help: 'Show detailed information on space usage' }],
   async run(cli, _args, options) {
-    const usage = await cli.client().json<DiskUsageReply>('GET', '/system/df')
+    const usage = await cli.client().call('GET /system/df')
     cli.stdout.write(
       options['verbose'] === true
         ? renderDetails(usage, cli.now())

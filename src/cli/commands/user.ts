@@ -3,14 +3,7 @@ import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
-import type {
-  ApiStatus,
-  AuditEntry,
-  OwnUser,
-  UserCertificateReply,
-  UserJson,
-  UserRemoval,
-} from '../../shared/api-types/users.ts'
+import type { ApiStatus, AuditEntry, UserJson } from '../../shared/api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { instantMs } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
@@ -21,17 +14,10 @@ import { inspectObjects } from '../inspect.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
-import {
-  formatGrants,
-  LIMIT_OPTIONS,
-  listOf,
-  parseLimits,
-  parseOption,
-  updateGrants,
-  userPath,
-} from '../user/grants.ts'
+import { formatGrants, LIMIT_OPTIONS, listOf, parseLimits, parseOption, updateGrants } from '../user/grants.ts'
 import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
 import { warnOfMadeKeys } from '../user/keys.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
   if (!Enabled) cli.stdout.write('API for users: disabled\n')
@@ -48,7 +34,7 @@ const api: GroupSpec = {
     {
       name: 'disable',
       help: 'Close the API and the dashboard for users; the users are kept',
-      run: async (cli) => printStatus(cli, await cli.client().json('POST', '/api/disable')),
+      run: async (cli) => printStatus(cli, await cli.client().call('POST /api/disable')),
     },
     {
       name: 'enable',
@@ -64,13 +50,13 @@ const api: GroupSpec = {
       async run(cli, _args, options) {
         const Port = parseOption(options, 'port', 'a port from 1 to 65535', Number)
         const body = { Port, Names: listOf(options, 'name')?.filter((name) => name !== '') }
-        return printStatus(cli, await cli.client().json('POST', '/api/enable', { body }))
+        return printStatus(cli, await cli.client().call('POST /api/enable', { body }))
       },
     },
     {
       name: 'status',
       help: 'Show the settings of the API for users',
-      run: async (cli) => printStatus(cli, await cli.client().json('GET', '/api')),
+      run: async (cli) => printStatus(cli, await cli.client().call('GET /api')),
     },
   ],
 }
@@ -99,8 +85,8 @@ function planContext(cli: Cli, name: string, options: OptionValues): () => Promi
   }
   return async () => {
     const { publicKey, privateKey } = createKeyPair()
-    const body = { PublicKey: publicKey, ...life, KeepOld: options['keepOld'] }
-    const reply = await cli.client().json<UserCertificateReply>('POST', `${userPath(name)}/certificate`, { body })
+    const body = { PublicKey: publicKey, ...life, KeepOld: new Flags(options).flag('keep-old') }
+    const reply = await cli.client().call('POST /users/{id}/certificate', { params: { id: name }, body })
     const archive = await packContext(toContextMeta(name, name, reply.Address), toTlsMaterial(reply, privateKey))
     if (file === '-') return void cli.stdout.write(archive)
     await writeOutput(Readable.from([archive]), file)
@@ -124,7 +110,7 @@ const add: CommandSpec = {
     ...Object.values(GRANTS).map(({ flag, help }) => ({ flags: `--${flag} <list>`, list: true, help })),
   ],
   async run(cli, [Name = ''], options) {
-    const Role = options['role']
+    const Role = new Flags(options).text('role')
     if (Role === undefined) throw invalidArgument('bad-option', `"--role" is required: use ${ROLES.join(', ')}`)
     const Grants = Object.fromEntries(GRANT_NAMES.map((name) => [name, listOf(options, GRANTS[name].flag)]))
     if (Role === 'viewer') Grants['Stacks'] ??= [ALL_STACKS]
@@ -132,10 +118,10 @@ const add: CommandSpec = {
       throw invalidArgument('bad-option', 'conflicting options: use either --link or --output')
     const request = { User: Name, ...parseLife(cli, options) }
     const writeContext = options['link'] === true ? () => printLink(cli, request) : planContext(cli, Name, options)
-    await cli.client().json('POST', '/users/create', { body: { Name, Role, Grants, Limits: parseLimits(options) } })
+    await cli.client().call('POST /users/create', { body: { Name, Role, Grants, Limits: parseLimits(options) } })
     await writeContext().catch(async (error: unknown) => {
       // Nobody has this user's key.
-      await cli.client().json('DELETE', userPath(Name))
+      await cli.client().call('DELETE /users/{id}', { params: { id: Name } })
       throw error
     })
     return 0
@@ -201,9 +187,9 @@ const list: CommandSpec = {
   help: 'List users',
   options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display names' }],
   async run(cli, _args, options) {
-    const users = await cli.client().json<UserJson[]>('GET', '/users')
+    const users = await cli.client().call('GET /users')
     const listing = renderListing(
-      users.sort((a, b) => (a.Spec.Name < b.Spec.Name ? -1 : 1)),
+      users.toSorted((a, b) => (a.Spec.Name < b.Spec.Name ? -1 : 1)),
       {
         fields: USER_FIELDS,
         columns: '{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Expires}}',
@@ -223,7 +209,7 @@ const inspect: CommandSpec = {
   options: [{ flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }],
   run: (cli, names, options) =>
     inspectObjects(cli, names, {
-      get: (name) => cli.client().json('GET', userPath(name)),
+      get: (name) => cli.client().call('GET /users/{id}', { params: { id: name } }),
       format: options['format'] as string | undefined,
     }),
 }
@@ -237,9 +223,7 @@ const remove: CommandSpec = {
   run: (cli, names, options) =>
     forEach(cli, names, async (name) => {
       const query = toRemovalQuery(options)
-      const { Removed = [], Warnings = [] } = await cli
-        .client()
-        .json<Partial<UserRemoval>>('DELETE', userPath(name), { query })
+      const { Removed, Warnings } = await cli.client().call('DELETE /users/{id}', { params: { id: name }, query })
       cli.stdout.write(`${name}\n`)
       for (const line of [...Removed.map((each) => `Removed ${each}`), ...Warnings]) cli.stderr.write(`${line}\n`)
     }),
@@ -249,7 +233,7 @@ const whoami: CommandSpec = {
   name: 'whoami',
   help: 'Show your user, role and grants',
   async run(cli) {
-    const user = await cli.client().json<OwnUser>('GET', '/whoami')
+    const user = await cli.client().call('GET /whoami')
     const lines = [
       `User: ${user.Spec.Name}`,
       `Role: ${user.Spec.Role}`,
@@ -283,10 +267,10 @@ const audit: CommandSpec = {
   async run(cli, _args, options) {
     const [since, until] = ['since', 'until'].map((flag) => {
       const ms = parseOption(options, flag, 'a time or an age such as 24h', (text) => instantMs(text, cli.now()))
-      return ms && ms / 1_000
+      return ms === undefined ? undefined : String(ms / 1_000)
     })
-    const query = { since, until, tail: options['tail'] as string | undefined, user: listOf(options, 'user') }
-    const entries = await cli.client().json<AuditEntry[]>('GET', '/audit', { query })
+    const query = { since, until, tail: new Flags(options).integer('tail'), user: listOf(options, 'user') }
+    const entries = await cli.client().call('GET /audit', { query })
     const columns = AUDIT_COLUMNS.flatMap((name) => (name === 'Node' ? [] : `{{.${name}}}`)).join('\t')
     const format = options['format'] as string | undefined
     cli.stdout.write(renderListing(entries, { fields: AUDIT_FIELDS, columns, format }))

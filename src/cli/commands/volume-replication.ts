@@ -5,8 +5,8 @@ import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts
 import type { Cli, CommandSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { NO_PROMPT } from '../shared-options.ts'
-import { swarmVolumePath } from '../swarm-volumes.ts'
 import { parsePairs } from '../values.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 const POLL_MS = 250
 const DETACH = { flags: '--detach', help: 'Exit immediately instead of waiting for the end' }
@@ -19,7 +19,7 @@ async function follow(cli: Cli, first: SwarmVolume, isBusy: (volume: SwarmVolume
     if (volume.Status !== shown && volume.Status !== '') cli.stdout.write(`${volume.Name}: ${volume.Status}\n`)
     shown = volume.Status
     await delay(POLL_MS, undefined, { signal: cli.signal })
-    volume = await cli.client().json<SwarmVolume>('GET', swarmVolumePath(first.ID))
+    volume = await cli.client().call('GET /swarm/volumes/{id}', { params: { id: first.ID } })
   }
   return volume
 }
@@ -39,13 +39,13 @@ export const update: CommandSpec = {
   ],
   async run(cli, [reference = ''], options) {
     const body = {
-      Driver: options['driver'],
+      Driver: new Flags(options).text('driver'),
       Options: parsePairs(options['opt'] as string[] | undefined),
       AcceptOlderData: options['acceptOlderData'] === true,
     }
     if (body.Driver === undefined && options['opt'] === undefined && !body.AcceptOlderData)
       throw invalidArgument('nothing-to-update', 'name a new --driver, an option with --opt, or --accept-older-data')
-    const started = await cli.client().json<SwarmVolume>('POST', `${swarmVolumePath(reference)}/update`, { body })
+    const started = await cli.client().call('POST /swarm/volumes/{id}/update', { params: { id: reference }, body })
     const id = started.Operation?.ID
     if (id !== undefined && options['detach'] !== true) {
       const { Driver, Failures, Name } = await follow(cli, started, ({ Operation }) => Operation?.ID === id)
@@ -70,7 +70,7 @@ export const failover: CommandSpec = {
     if (options['force'] !== true && !(await confirmed(cli, question))) return 1
     const started = await cli
       .client()
-      .json<SwarmVolume>('POST', `${swarmVolumePath(reference)}/failover`, { query: { node } })
+      .call('POST /swarm/volumes/{id}/failover', { params: { id: reference }, query: { node } })
     const nodeId = started.Replication?.ForcedNodeID ?? ''
     if (options['detach'] === true || nodeId === '') {
       cli.stdout.write(`${reference}\n`)

@@ -2,7 +2,6 @@
  * The commands `essaim volume …`. On a manager, they see the volumes of all nodes. The forms that scripts use to remove
  * many volumes (`ls --quiet`, `ls --format`, `prune`) stay on this node, as in Docker, unless `--all-nodes` is given.
  */
-import type { BackupStatus } from '../../shared/api-types/backups.ts'
 import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, GroupSpec } from '../command.ts'
@@ -13,14 +12,7 @@ import { labelFields } from '../output/labels.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
-import {
-  awaitMove,
-  formatReference,
-  fromSwarm,
-  listSwarmVolumes,
-  renderSwarmVolumes,
-  swarmVolumePath,
-} from '../swarm-volumes.ts'
+import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, renderSwarmVolumes } from '../swarm-volumes.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 import { failover, update } from './volume-replication.ts'
@@ -32,8 +24,6 @@ interface VolumeObject {
   readonly Scope: string
   readonly Labels: Readonly<Record<string, string>> | null
 }
-
-const path = (name: string): string => `/volumes/${encodeURIComponent(name)}`
 
 const ALL_NODES = { flags: '--all-nodes', help: 'Include the volumes of all nodes of the swarm (Essaim only)' }
 
@@ -53,7 +43,7 @@ const create: CommandSpec = {
         'name',
         'conflicting options: cannot specify a volume-name through both --name and as a positional arg',
       )
-    const { Name } = await cli.client().json<VolumeObject>('POST', '/volumes/create', {
+    const { Name } = await cli.client().call('POST /volumes/create', {
       body: {
         Name: name ?? (options['name'] as string | undefined) ?? '',
         Driver: options['driver'],
@@ -70,7 +60,7 @@ type Filters = Readonly<Record<string, readonly string[]>>
 
 async function listLocal(cli: Cli, filters: Filters): Promise<readonly VolumeObject[]> {
   const query = { filters }
-  return (await cli.client().json<{ Volumes: VolumeObject[] | null }>('GET', '/volumes', { query })).Volumes ?? []
+  return (await cli.client().call('GET /volumes', { query })).Volumes ?? []
 }
 
 /** Tells the user about this node's volumes that the swarm does not keep track of. */
@@ -85,29 +75,35 @@ async function noteOthers(cli: Cli, listed: readonly SwarmVolume[], filters: Fil
 
 /** A volume of this node has Docker's fields, and the swarm's in addition. */
 async function inspectVolume(cli: Cli, name: string): Promise<object> {
-  const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(name)))
-  if (ofSwarm === undefined) return await cli.client().json<object>('GET', path(name))
+  const ofSwarm = await fromSwarm(() => cli.client().call('GET /swarm/volumes/{id}', { params: { id: name } }))
+  if (ofSwarm === undefined) return await cli.client().call('GET /volumes/{name}', { params: { name } })
   const isLocal = await isHere(cli, ofSwarm)
-  return { ...ofSwarm, ...(isLocal && (await fromSwarm(() => cli.client().json<object>('GET', path(ofSwarm.Name))))) }
+  return {
+    ...ofSwarm,
+    ...(isLocal &&
+      (await fromSwarm(() => cli.client().call('GET /volumes/{name}', { params: { name: ofSwarm.Name } })))),
+  }
 }
 
 async function isHere(cli: Cli, { NodeID }: SwarmVolume): Promise<boolean> {
-  return (await cli.client().json<{ Swarm: { NodeID: string } }>('GET', '/info')).Swarm.NodeID === NodeID
+  return (await cli.client().call('GET /info')).Swarm.NodeID === NodeID
 }
 
 /** This node removes its own volumes itself, unless services need them: it knows best whether a container uses one. */
-async function removalPath(cli: Cli, reference: string, force: boolean): Promise<string> {
-  const ofSwarm = await fromSwarm(() => cli.client().json<SwarmVolume>('GET', swarmVolumePath(reference)))
-  if (ofSwarm === undefined) return path(reference)
-  const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === '' && !(force && ofSwarm.InUse)
-  return isPlain && (await isHere(cli, ofSwarm)) ? path(ofSwarm.Name) : swarmVolumePath(ofSwarm.ID)
+async function removeVolume(cli: Cli, reference: string, query: { readonly force: boolean }): Promise<void> {
+  const ofSwarm = await fromSwarm(() => cli.client().call('GET /swarm/volumes/{id}', { params: { id: reference } }))
+  const removeHere = (name: string) => cli.client().call('DELETE /volumes/{name}', { params: { name }, query })
+  if (ofSwarm === undefined) return removeHere(reference)
+  const isPlain = ofSwarm.Users.length === 0 && ofSwarm.Status === '' && !(query.force && ofSwarm.InUse)
+  if (isPlain && (await isHere(cli, ofSwarm))) await removeHere(ofSwarm.Name)
+  else await cli.client().call('DELETE /swarm/volumes/{id}', { params: { id: ofSwarm.ID }, query })
 }
 
 /** The list is complete without these warnings, so an engine that does not give them is no error. */
 async function warnOfBackups(cli: Cli): Promise<void> {
   const status = await cli
     .client()
-    .json<BackupStatus>('GET', '/backups')
+    .call('GET /backups')
     .catch(() => undefined)
   for (const warning of status?.Warnings ?? []) cli.stderr.write(`WARNING: ${warning}\n`)
 }
@@ -123,7 +119,7 @@ const ls: CommandSpec = {
     const format = options['format'] as string | undefined
     const quiet = options['quiet'] === true
     const isForPeople = format === undefined && !quiet && options['local'] !== true
-    const list = (): Promise<SwarmVolume[]> => listSwarmVolumes(cli, filters)
+    const list = (): Promise<readonly SwarmVolume[]> => listSwarmVolumes(cli, filters)
     const ofSwarm = options['allNodes'] === true ? await list() : isForPeople ? await fromSwarm(list) : undefined
     if (ofSwarm !== undefined) {
       cli.stdout.write(renderSwarmVolumes(ofSwarm, format, quiet))
@@ -175,8 +171,7 @@ const rm: CommandSpec = {
   options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      const force = options['force'] === true
-      await cli.client().json('DELETE', await removalPath(cli, name, force), { query: { force } })
+      await removeVolume(cli, name, { force: options['force'] === true })
       cli.stdout.write(`${name}\n`)
     }),
 }
@@ -189,7 +184,7 @@ async function pruneSwarm(cli: Cli, filters: Filters, force: boolean): Promise<E
   let reclaimed = 0
   const byId = new Map(unused.map((volume) => [volume.ID, volume]))
   const status = await forEach(cli, [...byId.keys()], async (id) => {
-    await cli.client().json('DELETE', swarmVolumePath(id))
+    await cli.client().call('DELETE /swarm/volumes/{id}', { params: { id } })
     const volume = byId.get(id) as SwarmVolume
     reclaimed += Math.max(0, volume.Size)
     cli.stdout.write(`${formatReference(volume)}\n`)
@@ -223,11 +218,9 @@ const prune: CommandSpec = {
       ...parseFilters(options['filter'] as string[] | undefined),
       ...(options['all'] === true && { all: ['true'] }),
     }
-    const report = await cli
-      .client()
-      .json<{ VolumesDeleted: string[] | null; SpaceReclaimed: number }>('POST', '/volumes/prune', {
-        query: { filters },
-      })
+    const report = await cli.client().call('POST /volumes/prune', {
+      query: { filters },
+    })
     if ((report.VolumesDeleted ?? []).length > 0)
       cli.stdout.write(`Deleted Volumes:\n${(report.VolumesDeleted ?? []).join('\n')}\n\n`)
     cli.stdout.write(`Total reclaimed space: ${humanSize(report.SpaceReclaimed)}\n`)
@@ -246,9 +239,11 @@ const move: CommandSpec = {
   async run(cli, [reference = '', node], options) {
     const cancel = options['cancel'] === true
     if (cancel === (node !== undefined)) throw invalidArgument('node', 'name either the node to move to, or --cancel')
-    const volume = await cli
-      .client()
-      .json<SwarmVolume>(cancel ? 'DELETE' : 'POST', `${swarmVolumePath(reference)}/move`, { query: { node } })
+    const params = { id: reference }
+    const volume =
+      node === undefined
+        ? await cli.client().call('DELETE /swarm/volumes/{id}/move', { params })
+        : await cli.client().call('POST /swarm/volumes/{id}/move', { params, query: { node } })
     if (options['detach'] === true) cli.stdout.write(`${reference}\n`)
     else await awaitMove(cli, volume)
     return 0

@@ -17,7 +17,7 @@ interface Named {
 const containers =
   (...states: readonly string[]): Lister =>
   async (client, signal) => {
-    const found = await client.json<readonly { readonly Names: readonly string[] }[]>('GET', '/containers/json', {
+    const found = await client.call('GET /containers/json', {
       signal,
       query: { all: true, filters: states.length === 0 ? undefined : { status: states } },
     })
@@ -25,24 +25,25 @@ const containers =
   }
 
 const named =
-  (path: string, nameOf: (each: Named) => string | undefined = ({ Name, Spec }) => Name ?? Spec?.Name): Lister =>
+  (
+    kind: 'services' | 'nodes' | 'networks' | 'plugins' | 'secrets' | 'configs',
+    nameOf: (each: Named) => string | undefined = ({ Name, Spec }) => Name ?? Spec?.Name,
+  ): Lister =>
   async (client, signal) =>
-    (await client.json<readonly Named[]>('GET', path, { signal })).flatMap((each) => nameOf(each) ?? [])
+    (await client.call(`GET /${kind}`, { signal })).flatMap((each) => nameOf(each) ?? [])
 
 const images: Lister = async (client, signal) => {
-  const found = await client.json<readonly { readonly RepoTags: readonly string[] | null }[]>('GET', '/images/json', {
+  const found = await client.call('GET /images/json', {
     signal,
   })
   return found.flatMap(({ RepoTags }) => RepoTags ?? []).filter((tag) => !tag.includes('<none>'))
 }
 
 const volumes: Lister = async (client, signal) =>
-  (
-    (await client.json<{ readonly Volumes: readonly Named[] | null }>('GET', '/volumes', { signal })).Volumes ?? []
-  ).flatMap(({ Name }) => Name ?? [])
-const services = named('/services')
-const nodes = named('/nodes', ({ Description }) => Description?.Hostname)
-const networks = named('/networks')
+  ((await client.call('GET /volumes', { signal })).Volumes ?? []).map(({ Name }) => Name)
+const services = named('services')
+const nodes = named('nodes', ({ Description }) => Description?.Hostname)
+const networks = named('networks')
 
 const LISTERS: Readonly<Record<Exclude<NameKind, 'context'>, readonly Lister[]>> = {
   container: [containers()],
@@ -52,12 +53,12 @@ const LISTERS: Readonly<Record<Exclude<NameKind, 'context'>, readonly Lister[]>>
   image: [images],
   network: [networks],
   volume: [volumes],
-  plugin: [named('/plugins')],
+  plugin: [named('plugins')],
   service: [services],
   node: [nodes],
-  secret: [named('/secrets')],
-  config: [named('/configs')],
-  stack: [named('/services', ({ Spec }) => Spec?.Labels?.['com.docker.stack.namespace'])],
+  secret: [named('secrets')],
+  config: [named('configs')],
+  stack: [named('services', ({ Spec }) => Spec?.Labels?.['com.docker.stack.namespace'])],
   any: [containers(), images, networks, volumes, services, nodes],
   copied: [async (client, signal) => (await containers()(client, signal)).map((name) => `${name}:`)],
 }

@@ -86,7 +86,7 @@ async function containerStat(client: EngineClient, container: string, path: stri
     if (!hasClass(error, 'not-found')) throw error
     // A 404 for HEAD has no message, so the path or the container may be missing. This call throws if it is the
     // container.
-    await client.json('GET', `/containers/${encodeURIComponent(container)}/json`)
+    await client.call('GET /containers/{id}/json', { params: { id: container } })
     return undefined
   }
 }

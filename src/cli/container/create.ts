@@ -38,7 +38,7 @@ async function createOrFetch(
   const create = (): Promise<ContainerCreateResponse> =>
     cli
       .client()
-      .json('POST', '/containers/create', { query: { name: options['name'], platform: options['platform'] }, body })
+      .call('POST /containers/create', { query: { name: options['name'], platform: options['platform'] }, body })
   try {
     return await create()
   } catch (error) {

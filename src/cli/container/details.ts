@@ -1,7 +1,6 @@
 /** The commands `inspect`, `top`, `port`, `diff`, `commit` and `export`. */
 import { pipeline } from 'node:stream/promises'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
-import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../shared/api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
 import { checkReference, splitReference } from '../../shared/syntax/image-reference.ts'
 import { writeOutput } from '../output-file.ts'
@@ -23,7 +22,7 @@ export const top: CommandSpec = {
   async run(cli, [reference = '', ...args]) {
     const { Titles, Processes } = await cli
       .client()
-      .json<ContainerTop>('GET', `${path(reference)}/top`, { query: { ps_args: args.join(' ') } })
+      .call('GET /containers/{id}/top', { params: { id: reference }, query: { ps_args: args.join(' ') } })
     cli.stdout.write(renderTable([Titles, ...Processes], TOP_WIDTH))
     return 0
   },
@@ -36,7 +35,7 @@ export const port: CommandSpec = {
   knownAs: ['container port', 'port'],
   help: 'List port mappings or a specific mapping for the container',
   async run(cli, [reference = '', wanted]) {
-    const { NetworkSettings } = await cli.client().json<ContainerInspect>('GET', `${path(reference)}/json`)
+    const { NetworkSettings } = await cli.client().call('GET /containers/{id}/json', { params: { id: reference } })
     const address = (ip: string, host: string): string => (ip.includes(':') ? `[${ip}]:${host}` : `${ip}:${host}`)
     if (wanted === undefined) {
       const lines = Object.entries(NetworkSettings.Ports).flatMap(([from, bindings]) =>
@@ -67,7 +66,7 @@ export const diff: CommandSpec = {
   help: "Inspect changes to files or directories on a container's filesystem",
   async run(cli, [reference = '']) {
     if (reference === '') throw invalidArgument('diff', 'container name cannot be empty')
-    const changes = (await cli.client().json<FilesystemChange[] | null>('GET', `${path(reference)}/changes`)) ?? []
+    const changes = (await cli.client().call('GET /containers/{id}/changes', { params: { id: reference } })) ?? []
     cli.stdout.write(changes.map(({ Kind, Path }) => `${CHANGES[Kind]} ${Path}\n`).join(''))
     return 0
   },
@@ -88,7 +87,7 @@ export const commit: CommandSpec = {
   async run(cli, [reference = '', target = ''], options) {
     if (target !== '') checkReference(target)
     const { name, tag } = splitReference(target)
-    const { Id } = await cli.client().json<{ Id: string }>('POST', '/commit', {
+    const { Id } = await cli.client().call('POST /commit', {
       query: {
         container: reference,
         repo: name,
@@ -131,9 +130,9 @@ export const inspect: CommandSpec = {
   run: (cli, args, options) =>
     inspectObjects(cli, args, {
       get: (reference) =>
-        cli.client().json('GET', `/containers/${encodeURIComponent(reference)}/json`, {
-          query: { size: options['size'] === true },
-        }),
+        cli
+          .client()
+          .call('GET /containers/{id}/json', { params: { id: reference }, query: { size: options['size'] === true } }),
       format: options['format'] as string | undefined,
     }),
 }

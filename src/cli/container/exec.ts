@@ -1,5 +1,4 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
-import type { ExecInspect } from '../../shared/api-types/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { readEnvFile } from '../service/values.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
@@ -56,7 +55,8 @@ export const execCommand: CommandSpec = {
     const stdin = body['AttachStdin'] === true
     checkTty(cli, tty, stdin)
     const size = tty ? consoleSize(cli) : undefined
-    const { Id } = await client.json<{ Id: string }>('POST', `/containers/${encodeURIComponent(container)}/exec`, {
+    const { Id } = await client.call('POST /containers/{id}/exec', {
+      params: { id: container },
       body: given({ ...body, DetachKeys: keys, ConsoleSize: size }),
     })
     if (options['detach'] === true) {
@@ -75,6 +75,6 @@ export const execCommand: CommandSpec = {
     } finally {
       stopFollowing?.()
     }
-    return (await client.json<ExecInspect>('GET', `/exec/${Id}/json`)).ExitCode ?? 0
+    return (await client.call('GET /exec/{id}/json', { params: { id: Id } })).ExitCode ?? 0
   },
 }

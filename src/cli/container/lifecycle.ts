@@ -3,12 +3,6 @@
  * cli/command/container.
  */
 import { EssaimError, failedPrecondition, hasClass, invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import type {
-  ContainerInspect,
-  ContainerPruneResponse,
-  ContainerUpdateResponse,
-  ContainerWaitResponse,
-} from '../../shared/api-types/containers.ts'
 import type { QueryValue } from '../../shared/api-types/calls.ts'
 import { confirmed } from '../confirm.ts'
 import type { CommandSpec, ExitStatus, OptionSpec, OptionValues, Cli } from '../command.ts'
@@ -101,7 +95,7 @@ export const start: CommandSpec = {
 async function startAttached(cli: Cli, args: readonly string[], options: OptionValues): Promise<ExitStatus> {
   const [reference = ''] = args
   if (args.length > 1) throw invalidArgument('start', 'you cannot start and attach multiple containers at once')
-  const container = await cli.client().json<ContainerInspect>('GET', `${path(reference)}/json`)
+  const container = await cli.client().call('GET /containers/{id}/json', { params: { id: reference } })
   if (container.State.Running)
     return attachContainer(cli, reference, { ...options, stdin: options['interactive'] === true })
   const { Tty: tty, OpenStdin } = container.Config
@@ -154,7 +148,7 @@ export const wait: CommandSpec = {
     forEach(cli, args, async (reference) => {
       const { StatusCode } = await cli
         .client()
-        .json<ContainerWaitResponse>('POST', `${path(reference)}/wait`, { signal: cli.signal })
+        .call('POST /containers/{id}/wait', { params: { id: reference }, signal: cli.signal })
       cli.stdout.write(`${StatusCode}\n`)
     }),
 }
@@ -194,9 +188,7 @@ export const update: CommandSpec = {
       throw invalidArgument('update', 'you must provide one or more flags when using this command')
     const warnings: string[] = []
     const status = await forEach(cli, args, async (reference) => {
-      const { Warnings } = await cli
-        .client()
-        .json<ContainerUpdateResponse>('POST', `${path(reference)}/update`, { body })
+      const { Warnings } = await cli.client().call('POST /containers/{id}/update', { params: { id: reference }, body })
       cli.stdout.write(`${reference}\n`)
       warnings.push(...(Warnings ?? []))
     })
@@ -218,7 +210,7 @@ export const prune: CommandSpec = {
       !(await confirmed(cli, 'WARNING! This will remove all stopped containers.\nAre you sure you want to continue?'))
     )
       return 0
-    const report = await cli.client().json<ContainerPruneResponse>('POST', '/containers/prune', {
+    const report = await cli.client().call('POST /containers/prune', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
     const deleted = report.ContainersDeleted ?? []

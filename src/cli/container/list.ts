@@ -1,5 +1,4 @@
 /** The command `ps`. */
-import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
 import { renderContainers } from '../output/container-rows.ts'
 import { readConfigFile } from '../config-file.ts'
@@ -27,7 +26,7 @@ export const ps: CommandSpec = {
     const configured = readConfigFile(cli.configDir).psFormat
     const format = (options['format'] as string | undefined) ?? (options['quiet'] === true ? undefined : configured)
     const size = options['size'] === true || /\.Size\b|\bjson \.\s*\}/.test(format ?? '')
-    const containers = await cli.client().json<ContainerSummary[]>('GET', '/containers/json', {
+    const containers = await cli.client().call('GET /containers/json', {
       query: {
         all: options['all'] === true,
         limit: limit > 0 ? limit : undefined,

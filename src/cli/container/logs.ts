@@ -1,7 +1,6 @@
 /** The command `logs` for containers. */
 import { once } from 'node:events'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'
@@ -35,7 +34,7 @@ export const logs: CommandSpec = {
   ],
   async run(cli, [reference = ''], options) {
     const client = cli.client()
-    const container = await client.json<ContainerInspect>('GET', `/containers/${encodeURIComponent(reference)}/json`)
+    const container = await client.call('GET /containers/{id}/json', { params: { id: reference } })
     const since = instantOf('since', options['since'], cli.now())
     const response = await client.raw('GET', `/containers/${container.Id}/logs`, {
       query: {

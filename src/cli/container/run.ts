@@ -141,7 +141,7 @@ export async function attachAndStart(cli: Cli, id: string, options: AttachAndSta
 
 export async function attachContainer(cli: Cli, reference: string, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
-  const container = await client.json<ContainerInspect>('GET', `/containers/${encodeURIComponent(reference)}/json`)
+  const container = await client.call('GET /containers/{id}/json', { params: { id: reference } })
   checkAttachable(container)
   const { Tty: tty, OpenStdin } = container.Config
   const streams = { stdin: options['stdin'] !== false && OpenStdin, stdout: true, stderr: true }

@@ -4,8 +4,6 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { EssaimError, messageOf } from '../../shared/base/errors.ts'
-import type { ContainerStats, ContainerSummary } from '../../shared/api-types/containers.ts'
-import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { CommandSpec, ExitStatus, OptionValues, Cli } from '../command.ts'
 import { cutId } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
@@ -19,8 +17,6 @@ const REFRESH_MS = 500
 const MAX_ROWS = 1_000
 /** As in Docker, figures are no longer shown when the last sample is older than this. */
 const STALE_MS = 2_000
-
-const statsPath = (container: string): string => `/containers/${encodeURIComponent(container)}/stats`
 
 export const stats: CommandSpec = {
   name: 'stats',
@@ -37,11 +33,9 @@ export const stats: CommandSpec = {
     const named = args.length > 0
     const references = named
       ? args
-      : (
-          await cli
-            .client()
-            .json<ContainerSummary[]>('GET', '/containers/json', { query: { all: options['all'] === true } })
-        ).map(({ Id }) => cutId(Id, false))
+      : (await cli.client().call('GET /containers/json', { query: { all: options['all'] === true } })).map(({ Id }) =>
+          cutId(Id, false),
+        )
     if (options['stream'] === false) return await showOnce(cli, references, named, options)
     return await showLive(cli, references, named, options)
   },
@@ -63,7 +57,9 @@ async function showOnce(
 ): Promise<ExitStatus> {
   const client = cli.client()
   const results = await Promise.allSettled(
-    references.map((container) => client.json<ContainerStats>('GET', statsPath(container), { query: { stream: '0' } })),
+    references.map((container) =>
+      client.call('GET /containers/{id}/stats', { params: { id: container }, query: { stream: '0' } }),
+    ),
   )
   if (named) refuseFailed(results.flatMap((result) => (result.status === 'rejected' ? [result.reason as unknown] : [])))
   const rows = references.map((container, index): StatsRow => {
@@ -117,7 +113,8 @@ class LiveTable {
   }
 
   async #read(container: string, onSample: () => void): Promise<void> {
-    const samples = this.#cli.client().messages<ContainerStats>('GET', statsPath(container), {
+    const samples = this.#cli.client().lines('GET /containers/{id}/stats', {
+      params: { id: container },
       query: { stream: '1' },
       signal: this.#cli.signal,
     })
@@ -134,7 +131,7 @@ class LiveTable {
    */
   async followOthers(all: boolean): Promise<void> {
     const event = all ? ['create', 'start', 'destroy'] : ['start', 'die']
-    const events = this.#cli.client().messages<EngineEvent>('GET', '/events', {
+    const events = this.#cli.client().lines('GET /events', {
       query: { filters: { type: ['container'], event } },
       signal: this.#cli.signal,
     })

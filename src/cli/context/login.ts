@@ -70,7 +70,7 @@ export async function logIn(cli: Cli, link: string, options: LoginOptions = {}) 
     apiVersion: '1.44',
   })
   const request = { body: { PublicKey: publicKey, Name }, headers: { Authorization: `Bearer ${code}` }, signal }
-  const reply = await client.json<UserCertificateReply>('POST', '/keys/create', request)
+  const reply = await client.call('POST /keys/create', request)
   const user = userIn(reply.Certificate)
   const isOwn = (name: string): boolean =>
     isOfCluster(name) && userIn(readTls(configDir, name)['cert.pem'] ?? ca) === user
@@ -116,7 +116,7 @@ async function fetchAuthority(address: string, pin: string, signal: AbortSignal)
 async function useKey({ configDir, signal }: Cli, context: string): Promise<void> {
   const endpoint = resolveEndpoint({ configDir, context }, {})
   const others = { ...readOtherManagers(configDir, context, endpoint), mayReplace: true }
-  await createEngineClient(endpoint, { others }).json('GET', '/whoami', { signal })
+  await createEngineClient(endpoint, { others }).call('GET /whoami', { signal })
 }
 
 /** Replaces the key of the context in use. */
@@ -129,7 +129,7 @@ export async function renewKey(cli: Cli): Promise<UserCertificateReply> {
       `the context ${context} has no key; choose another with "essaim context use NAME"`,
     )
   const { publicKey, privateKey } = createKeyPair()
-  const reply = await cli.client().json<UserCertificateReply>('POST', '/keys/renew', { body: { PublicKey: publicKey } })
+  const reply = await cli.client().call('POST /keys/renew', { body: { PublicKey: publicKey } })
   writeContext(configDir, readContext(configDir, context), toTlsMaterial(reply, privateKey))
   await useKey(cli, context)
   return reply

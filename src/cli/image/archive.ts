@@ -6,7 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
-import { showProgress, type ProgressLine } from '../output/progress.ts'
+import { showProgress } from '../output/progress.ts'
 import { platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
 
 function fileStream(file: string): Readable {
@@ -43,7 +43,7 @@ export const importCommand: CommandSpec = {
   async run(cli, [source = '', reference = ''], options) {
     const remote = /^https?:\/\//.test(source)
     const { name, tag } = splitReference(reference)
-    const messages = cli.client().messages<ProgressLine>('POST', '/images/create', {
+    const messages = cli.client().lines('POST /images/create', {
       query: {
         fromSrc: remote ? source : '-',
         repo: name,
@@ -76,7 +76,7 @@ export const load: CommandSpec = {
     const input = options['input'] as string | undefined
     if (input === undefined && cli.stdin.isTTY)
       throw invalidArgument('load', 'requested load from stdin, but stdin is empty')
-    const messages = cli.client().messages<ProgressLine>('POST', '/images/load', {
+    const messages = cli.client().lines('POST /images/load', {
       query: { quiet: options['quiet'] === true ? '1' : '0', platform: parsePlatforms(options) },
       stream: input === undefined ? cli.stdin : fileStream(input),
     })

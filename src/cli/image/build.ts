@@ -67,7 +67,7 @@ export const build: CommandSpec = {
     if (idFile !== undefined && existsSync(idFile)) rmSync(idFile)
     const context = await contextOf(path, flags.text('file'), cli.stdin)
     const quiet = flags.flag('quiet') === true
-    const messages = cli.client().messages<ProgressLine>('POST', '/build', {
+    const messages = cli.client().lines('POST /build', {
       signal: cli.signal,
       headers: { 'X-Registry-Config': registryConfigOf(cli.configDir) },
       query: {

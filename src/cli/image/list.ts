@@ -6,7 +6,7 @@ import { printListing, renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
-import { imagePath, platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
+import { platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
 
 interface ImageSummary {
   readonly Id: string
@@ -71,9 +71,7 @@ export const ls: CommandSpec = {
       ...parseFilters(options['filter'] as string[] | undefined),
       ...(repository === undefined ? {} : { reference: [repository] }),
     }
-    const images = await cli
-      .client()
-      .json<ImageSummary[]>('GET', '/images/json', { query: { all: options['all'] === true, filters } })
+    const images = await cli.client().call('GET /images/json', { query: { all: options['all'] === true, filters } })
     const cut = (id: string): string => (options['trunc'] === false ? id : id.replace('sha256:', '').slice(0, 12))
     const since = (image: ImageSummary): string => `${humanDuration(cli.now() / 1000 - image.Created)} ago`
     const fields: Fields<Row> = {
@@ -127,7 +125,8 @@ export const history: CommandSpec = {
     { flags: '-q, --quiet', help: 'Only show image IDs' },
   ],
   async run(cli, [reference = ''], options) {
-    const items = await cli.client().json<HistoryItem[]>('GET', `${imagePath(reference)}/history`, {
+    const items = await cli.client().call('GET /images/{name...}/history', {
+      params: { name: reference },
       query: { platform: platformQuery(options['platform'] as string | undefined) },
     })
     const whole = options['trunc'] === false

@@ -1,15 +1,9 @@
 /** The commands `pull` and `push`. */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
-import { showProgress, type ProgressLine } from '../output/progress.ts'
+import { showProgress } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import {
-  canonical,
-  checkReference,
-  imagePath,
-  platformQuery,
-  splitReference,
-} from '../../shared/syntax/image-reference.ts'
+import { canonical, checkReference, platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
 import { CONTENT_TRUST } from '../shared-options.ts'
 
 export const pull: CommandSpec = {
@@ -56,7 +50,7 @@ export async function pullImage(
   credentials: 'refused' | 'anonymous' = 'anonymous',
   out = cli.stdout,
 ): Promise<void> {
-  const messages = cli.client().messages<ProgressLine>('POST', '/images/create', {
+  const messages = cli.client().lines('POST /images/create', {
     query: { fromImage: name, tag, platform },
     headers: { 'X-Registry-Auth': registryAuthOf(cli.configDir, name, credentials) },
     signal: cli.signal,
@@ -81,7 +75,8 @@ export const push: CommandSpec = {
     checkReference(reference)
     if (all && tag !== '') throw invalidArgument('push', "tag can't be used with --all-tags/-a")
     if (!all && tag === '' && options['quiet'] !== true) cli.stdout.write('Using default tag: latest\n')
-    const messages = cli.client().messages<ProgressLine>('POST', `${imagePath(name)}/push`, {
+    const messages = cli.client().lines('POST /images/{name...}/push', {
+      params: { name },
       query: {
         tag: all ? '' : tag === '' ? 'latest' : tag,
         platform: platformQuery(options['platform'] as string | undefined),

@@ -1,7 +1,7 @@
 /** Gives this computer a context for the cluster that it has just created over SSH. */
 import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
-import type { ApiStatus, UserCertificateReply, UserJson } from '../../shared/api-types/users.ts'
+import type { ApiStatus } from '../../shared/api-types/users.ts'
 import { alreadyExists, messageOf } from '../../shared/base/errors.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
@@ -25,9 +25,9 @@ export function chooseContextName({ configDir }: Cli, host: string, wanted: stri
 
 /** Lets the managers' certificates name the host, so that a context can use it. */
 export async function addApiName(client: EngineClient, host: string, mayEnable: boolean): Promise<ApiStatus> {
-  const api = await client.json<ApiStatus>('GET', '/api')
+  const api = await client.call('GET /api')
   if (api.Enabled ? api.Names.includes(host) : !mayEnable) return api
-  return client.json<ApiStatus>('POST', '/api/enable', { body: { Names: [...new Set([...api.Names, host])] } })
+  return client.call('POST /api/enable', { body: { Names: [...new Set([...api.Names, host])] } })
 }
 
 /** Makes a context with a key of its own, which also Docker's client can use. If its port is closed, the context uses SSH. */
@@ -38,7 +38,7 @@ export async function createContext(cli: Cli, machine: SshMachine, host: string,
   const Host = `tcp://${isIPv6(host) ? `[${host}]` : host}:${Port}`
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)])
   const failure = await createEngineClient(parseHost(Host, { ...tls, verify: true }))
-    .json('GET', '/whoami', { signal })
+    .call('GET /whoami', { signal })
     .then(() => undefined, messageOf)
   cli.signal.throwIfAborted()
   const docker = { Host: failure === undefined ? Host : machine.url, SkipTLSVerify: false }
@@ -61,15 +61,15 @@ export async function createContext(cli: Cli, machine: SshMachine, host: string,
 /** The private key never leaves this computer. */
 async function certifyAdmin(client: EngineClient): Promise<{ user: string; ca: Buffer; cert: Buffer; key: Buffer }> {
   const own = userInfo().username.toLowerCase()
-  const users = await client.json<UserJson[]>('GET', '/users')
+  const users = await client.call('GET /users')
   const isFree = (name: string): boolean => users.every(({ Spec }) => Spec.Name !== name || Spec.Role === 'admin')
   const user =
     [own, 'admin'].find((name) => /^[a-z][a-z\d-]{1,30}$/.test(name) && name !== 'local' && isFree(name)) ??
     'first-admin'
   if (!users.some(({ Spec }) => Spec.Name === user))
-    await client.json('POST', '/users/create', { body: { Name: user, Role: 'admin' } })
+    await client.call('POST /users/create', { body: { Name: user, Role: 'admin' } })
   const { publicKey, privateKey } = createKeyPair()
   const body = { PublicKey: publicKey, KeepOld: true }
-  const { CA, Certificate } = await client.json<UserCertificateReply>('POST', `/users/${user}/certificate`, { body })
+  const { CA, Certificate } = await client.call('POST /users/{id}/certificate', { params: { id: user }, body })
   return { user, ca: Buffer.from(CA), cert: Buffer.from(Certificate), key: Buffer.from(privateKey) }
 }

@@ -1,18 +1,13 @@
 /** `swarm upgrade` and `node reboot`. The cluster does the work, and these commands only start and follow it. */
 import { createReadStream } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import {
-  isOpen,
-  type MaintenanceStatus,
-  type PackageFile,
-  type RebootReply,
-} from '../../shared/api-types/maintenance.ts'
+import { isOpen, type MaintenanceStatus, type PackageFile } from '../../shared/api-types/maintenance.ts'
 import { canceled, conflict, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
-import type { SwarmObject } from '../swarm-spec.ts'
 import { parseDuration } from '../values.ts'
+import { Flags } from '../parse/given-flags.ts'
 import { readSource } from './packages.ts'
 
 const POLL_MS = 1_000
@@ -23,21 +18,21 @@ const SILENCE_NOTICE_MS = 20_000
 const inspect = (cli: Cli): Promise<MaintenanceStatus> =>
   cli
     .client()
-    .json('GET', '/swarm/maintenance', { signal: AbortSignal.any([cli.signal, AbortSignal.timeout(POLL_TIMEOUT_MS)]) })
+    .call('GET /swarm/maintenance', { signal: AbortSignal.any([cli.signal, AbortSignal.timeout(POLL_TIMEOUT_MS)]) })
 
 const timeoutOf = ({ timeout }: OptionValues): number | undefined =>
   typeof timeout === 'string' ? parseDuration('timeout', timeout) : undefined
 
 export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
-  const [action, another] = ['finish', 'undo'].filter((name) => options[name] === true)
+  const [action, another] = (['finish', 'undo'] as const).filter((name) => options[name] === true)
   const hasNews = ['package', 'repository', 'version', 'trial'].some(
     (name) => options[name] !== undefined && options[name] !== false,
   )
   if (action !== undefined && (another !== undefined || hasNews))
     throw invalidArgument('flag', `--${action} takes no other flag but --detach`)
   if (action !== undefined) {
-    const status = await client.json<MaintenanceStatus>('POST', `/swarm/maintenance/${action}`)
+    const status = await client.call(`POST /swarm/maintenance/${action}`)
     return follow(cli, options, status, action === 'undo' ? 'stopped' : 'done')
   }
   const current = await inspect(cli).catch((error: unknown) => {
@@ -49,15 +44,17 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
     return follow(cli, options, current, 'done')
   }
   const Timeout = timeoutOf(options)
-  const { files, repository } = await readSource(
-    cli,
-    options,
-    (await client.json<SwarmObject>('GET', '/swarm')).Spec.Repository,
-  )
+  const { files, repository } = await readSource(cli, options, (await client.call('GET /swarm')).Spec.Repository)
   const Files: PackageFile[] = []
   for (const file of files) Files.push(await upload(cli, file, Files))
-  const body = { Files, Repository: repository, Version: options['version'], Trial: options['trial'], Timeout }
-  const started = await client.json<MaintenanceStatus>('POST', '/swarm/upgrade', { body })
+  const body = {
+    Files,
+    Repository: repository,
+    Version: new Flags(options).text('version'),
+    Trial: options['trial'] === true,
+    Timeout,
+  }
+  const started = await client.call('POST /swarm/upgrade', { body })
   return follow(cli, options, started, options['trial'] === true ? 'trial' : 'done')
 }
 
@@ -70,7 +67,7 @@ async function upload(cli: Cli, file: string, others: readonly PackageFile[]): P
   }
   const sent = await cli
     .client()
-    .json<PackageFile>('POST', '/swarm/packages', request)
+    .call('POST /swarm/packages', request)
     .catch((error: unknown) => {
       throw withSubject(file, error)
     })
@@ -82,10 +79,10 @@ async function upload(cli: Cli, file: string, others: readonly PackageFile[]): P
 export async function reboot(cli: Cli, Nodes: readonly string[], options: OptionValues): Promise<ExitStatus> {
   const client = cli.client()
   if (options['cancel'] === true)
-    return follow(cli, options, await client.json<MaintenanceStatus>('POST', '/swarm/maintenance/cancel'), 'stopped')
+    return follow(cli, options, await client.call('POST /swarm/maintenance/cancel'), 'stopped')
   const Timeout = timeoutOf(options)
-  const asked = { Nodes, All: options['all'], IfNeeded: options['ifNeeded'] }
-  const plan = await client.json<RebootReply>('POST', '/swarm/reboot', { body: { ...asked, Timeout, DryRun: true } })
+  const asked = { Nodes, All: options['all'] === true, IfNeeded: options['ifNeeded'] === true }
+  const plan = await client.call('POST /swarm/reboot', { body: { ...asked, Timeout, DryRun: true } })
   if (plan.Nodes.length === 0) cli.stdout.write('No node needs a reboot.\n')
   for (const { Hostname, Interruptions } of plan.Nodes) {
     const effects = Interruptions.map(
@@ -100,7 +97,7 @@ export async function reboot(cli: Cli, Nodes: readonly string[], options: Option
   if (mustAsk && !(await confirmed(cli, 'Reboot in spite of this?')))
     throw canceled('not-confirmed', 'No node was rebooted. --force accepts the interruptions without a question.')
   // Only the nodes that the user has seen.
-  const { ID } = await client.json<RebootReply>('POST', '/swarm/reboot', {
+  const { ID } = await client.call('POST /swarm/reboot', {
     body: { Nodes: plan.Nodes.map((node) => node.ID), Timeout },
   })
   return follow(cli, options, { ID, State: 'running', Message: 'The reboot begins.', Error: '' }, 'done')

@@ -59,9 +59,8 @@ export async function checkPorts(cli: Cli, machine: SshMachine, node: string, ne
     const { open = [], sources = [] } = await readDialled(child)
     const [own] = [needs.advertised, ...sources].filter((address) => isIP(address) !== 0)
     const name = `${machine.facts.hostname} (${own ?? machine.facts.address})`
-    const body = { Address: own, Ports: open }
     const { Hostname = '', Blocked = [] }: Partial<ProbeReply> = own
-      ? await cli.client().json<ProbeReply>('POST', '/swarm/probe', { body })
+      ? await cli.client().call('POST /swarm/probe', { body: { Address: own, Ports: open } })
       : {}
     const silent = /^silent (.+)$/m.exec(await machine.finish(child))?.[1]?.split(',') ?? []
     const blocked = [

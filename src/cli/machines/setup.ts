@@ -2,8 +2,7 @@
 import { createReadStream } from 'node:fs'
 import { BlockList, isIPv4, isIPv6 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { isOpen, type MaintenanceStatus } from '../../shared/api-types/maintenance.ts'
-import type { ClusterStatus } from '../../shared/api-types/status.ts'
+import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
@@ -43,7 +42,7 @@ async function withMachine(cli: Cli, name: string, work: (machine: SshMachine) =
 async function readMembership(machine: SshMachine): Promise<Membership | undefined> {
   if (machine.facts.version === '') return undefined
   await machine.run('systemctl start essaimd')
-  const { Swarm } = await machine.client().json<{ Swarm: Membership }>('GET', '/info')
+  const { Swarm } = await machine.client().call('GET /info')
   if (Swarm.LocalNodeState === 'locked')
     throw conflict('in-swarm', 'the machine is a locked manager of a swarm: run "essaim swarm unlock" there first')
   return Swarm.LocalNodeState === 'inactive' ? undefined : Swarm
@@ -87,7 +86,7 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
         'in-swarm',
         `the machine is in a swarm already, and is no working manager: see "essaim info" there`,
       )
-    const { Spec } = await client.json<SwarmObject>('GET', '/swarm')
+    const { Spec } = await client.call('GET /swarm')
     if (encrypt && Spec.EncryptionConfig.EncryptOverlays !== true)
       throw conflict('in-swarm', 'the machine has a swarm already, which was created without --encrypt')
     report(
@@ -97,7 +96,7 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
     )
     if (Spec.EncryptionConfig.AutoLockManagers) cli.stdout.write(await unlockKeyHint(client))
     await createContext(cli, machine, host, contextName)
-    warnOfPlainOverlays(cli, Spec, await client.json<NodeObject[]>('GET', '/nodes'))
+    warnOfPlainOverlays(cli, Spec, await client.call('GET /nodes'))
     cli.stdout.write('\nTo add machines, run:\n\n    essaim node add [--manager] USER@HOST...\n')
   })
   return 0
@@ -111,9 +110,9 @@ export async function addNodes(cli: Cli, targets: readonly string[], options: Op
       'flag',
       'an address fits only one machine: add one at a time, or name an interface such as eth1',
     )
-  const swarm = await client.json<SwarmObject>('GET', '/swarm')
+  const swarm = await client.call('GET /swarm')
   const source = await readSource(cli, options, swarm.Spec.Repository)
-  const maintenance = await client.json<MaintenanceStatus>('GET', '/swarm/maintenance').catch(orMissing)
+  const maintenance = await client.call('GET /swarm/maintenance').catch(orMissing)
   if (maintenance?.Kind === 'upgrade' && isOpen(maintenance.State))
     throw conflict('maintenance-open', `add nodes when the upgrade has ended. ${maintenance.Message}`)
   let added = 0
@@ -124,12 +123,12 @@ export async function addNodes(cli: Cli, targets: readonly string[], options: Op
     }),
   )
   if (added === 0) return status
-  if ((await client.json<readonly unknown[]>('GET', '/services')).length > 0) {
+  if ((await client.call('GET /services')).length > 0) {
     cli.stdout.write('Checking the overlay between the nodes\n')
     await delay(OVERLAY_PROBES_MS, undefined, { signal: cli.signal })
   }
-  warnOfPlainOverlays(cli, swarm.Spec, await client.json<NodeObject[]>('GET', '/nodes'))
-  const { Problems } = await client.json<ClusterStatus>('GET', '/status')
+  warnOfPlainOverlays(cli, swarm.Spec, await client.call('GET /nodes'))
+  const { Problems } = await client.call('GET /status')
   const problems = Problems.filter(({ Kind }) => Kind === 'network' || Kind === 'majority-at-risk')
   for (const { Message, Advice } of problems) cli.stderr.write(`WARNING: ${Message} ${Advice}\n`)
   return problems.some(({ Kind }) => Kind === 'network') ? 1 : status
@@ -150,7 +149,7 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
   const client = cli.client()
   const isManager = addition.options['manager'] === true
   const { NodeID } = (await readMembership(machine)) ?? (await installAndJoin(cli, machine, addition))
-  const read = () => client.json<NodeObject>('GET', `/nodes/${encodeURIComponent(NodeID || '-')}`)
+  const read = () => client.call('GET /nodes/{id}', { params: { id: NodeID || '-' } })
   const node = await read().catch(orMissing)
   if (node === undefined)
     throw conflict(
@@ -158,7 +157,8 @@ async function addNode(cli: Cli, machine: SshMachine, addition: Addition): Promi
       'the machine is in another swarm, or was removed from this one: run "essaim swarm leave" there first',
     )
   if (isManager && node.Spec.Role !== 'manager')
-    await client.json('POST', `/nodes/${node.ID}/update`, {
+    await client.call('POST /nodes/{id}/update', {
+      params: { id: node.ID },
       query: { version: node.Version.Index },
       body: { ...node.Spec, Role: 'manager' },
     })
@@ -181,7 +181,7 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
   const { swarm, options } = addition
   const client = cli.client()
   const isManager = options['manager'] === true
-  const nodes = await client.json<NodeObject[]>('GET', '/nodes')
+  const nodes = await client.call('GET /nodes')
   const managers = nodes.filter(
     ({ Status, ManagerStatus }) => Status.State === 'ready' && ManagerStatus?.Reachability === 'reachable',
   )
@@ -207,7 +207,7 @@ async function installAndJoin(cli: Cli, machine: SshMachine, addition: Addition)
   const own = machine.client()
   const addresses = managers.map(({ ManagerStatus }) => ManagerStatus?.Addr ?? '')
   await joinSwarm(own, addresses, swarm.JoinTokens[isManager ? 'Manager' : 'Worker'], options)
-  return (await own.json<{ Swarm: Membership }>('GET', '/info')).Swarm
+  return (await own.call('GET /info')).Swarm
 }
 
 /** Without flags, the machine gets the very package of a manager, or else that version from the cluster's repository. */
@@ -218,7 +218,9 @@ async function chooseDelivery(
   version: string,
 ): Promise<Delivery> {
   if (isGiven(source)) return toDelivery(source, machine, version)
-  const stream = await client.raw('GET', `/swarm/packages/${machine.facts.architecture}`).catch(orMissing)
+  const stream = await client
+    .download('GET /swarm/packages/{architecture}', { params: { architecture: machine.facts.architecture } })
+    .catch(orMissing)
   return stream
     ? { from: 'a manager', stream }
     : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)

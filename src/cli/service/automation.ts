@@ -40,9 +40,7 @@ export const webhookCommand: CommandSpec = {
   async run(cli, [reference = ''], options) {
     const { Path } = await cli
       .client()
-      .json<{ Path: string }>('POST', `/services/${encodeURIComponent(reference)}/webhook`, {
-        query: { rotate: options['rotate'] === true },
-      })
+      .call('POST /services/{id}/webhook', { params: { id: reference }, query: { rotate: options['rotate'] === true } })
     cli.stdout.write(`${Path}\n`)
     return 0
   },

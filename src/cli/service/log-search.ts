@@ -1,10 +1,11 @@
 /** Prints the result of `GET /logs`, for `stack logs` and for the options of `service logs` that Docker does not have. */
-import type { LogLineJson, LogSearchMessage } from '../../shared/api-types/logs.ts'
+import type { LogLineJson } from '../../shared/api-types/logs.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 import { drained } from '../../shared/base/streams.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionSpec, OptionValues } from '../command.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { parseInstant } from '../values.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 export const LOG_OPTIONS: readonly OptionSpec[] = [
   { flags: '-f, --follow', help: 'Follow log output' },
@@ -39,19 +40,19 @@ export async function printSearch(
 ): Promise<ExitStatus> {
   const since = parseInstant(options['since'] as string | undefined, cli.now())
   const query = {
-    ...subject,
+    service: subject.service ? [subject.service] : [],
+    stack: subject.stack ? [subject.stack] : [],
+    task: subject.task,
     since,
     until: parseInstant(options['until'] as string | undefined, cli.now(), since),
     grep: options['grep'] as string | undefined,
     ignoreCase: options['ignoreCase'] === true,
-    tail: options['tail'] === 'all' ? undefined : String(options['tail']),
+    tail: options['tail'] === 'all' ? undefined : new Flags(options).integer('tail'),
     follow: options['follow'] === true,
   }
   let status = 0
   let isComplete = false
-  const messages = cli
-    .client()
-    .messages<LogSearchMessage & { error?: string }>('GET', '/logs', { query, signal: cli.signal })
+  const messages = cli.client().lines('GET /logs', { query, signal: cli.signal })
   for await (const { Lines = [], Missing, Searched, error } of messages) {
     if (error !== undefined) throw unavailable('search-failed', error)
     // All lines go to standard output, so that a pipe gets the whole result.

@@ -8,7 +8,6 @@ import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { demultiplex } from '../streams.ts'
 
-import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseInstant } from '../values.ts'
 import { LOG_OPTIONS, printSearch } from './log-search.ts'
 
@@ -100,7 +99,7 @@ const isNotFound = (error: unknown): boolean => hasClass(error, 'not-found')
 
 async function findTarget(client: EngineClient, reference: string): Promise<Target | undefined> {
   try {
-    const { ID, Spec } = await client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`)
+    const { ID, Spec } = await client.call('GET /services/{id}', { params: { id: reference } })
     return {
       path: `/services/${ID}`,
       tty: Spec.TaskTemplate.ContainerSpec?.['TTY'] === true,
@@ -110,7 +109,7 @@ async function findTarget(client: EngineClient, reference: string): Promise<Targ
     if (!isNotFound(error)) throw error
   }
   try {
-    const { ID, Spec } = await client.json<TaskObject>('GET', `/tasks/${encodeURIComponent(reference)}`)
+    const { ID, Spec } = await client.call('GET /tasks/{id}', { params: { id: reference } })
     const tty = (Spec.ContainerSpec as { TTY?: boolean } | undefined)?.TTY === true
     return { path: `/tasks/${ID}`, tty, subject: { task: ID } }
   } catch (error) {
@@ -139,17 +138,19 @@ function createNames(client: EngineClient, options: NameOptions): Names {
     const [serviceName, slot, nodeName] = await Promise.all([
       options.noResolve
         ? service
-        : once(service, async () => (await client.json<ServiceObject>('GET', `/services/${service}`)).Spec.Name).catch(
-            () => service,
-          ),
-      once(task, async () => String((await client.json<TaskObject>('GET', `/tasks/${task}`)).Slot ?? 0)).catch(
+        : once(
+            service,
+            async () => (await client.call('GET /services/{id}', { params: { id: service } })).Spec.Name,
+          ).catch(() => service),
+      once(task, async () => String((await client.call('GET /tasks/{id}', { params: { id: task } })).Slot ?? 0)).catch(
         () => '0',
       ),
       options.noResolve
         ? node
-        : once(node, async () => (await client.json<NodeObject>('GET', `/nodes/${node}`)).Description.Hostname).catch(
-            () => node,
-          ),
+        : once(
+            node,
+            async () => (await client.call('GET /nodes/{id}', { params: { id: node } })).Description.Hostname,
+          ).catch(() => node),
     ])
     const slotText = slot === '0' ? node : slot
     return `${serviceName}.${slotText}${options.noTaskIds ? '' : `.${cut(task)}`}@${nodeName}`

@@ -53,9 +53,9 @@ export async function showConvergence(cli: Cli, serviceId: string, options: Prog
   for (;;) {
     const client = cli.client()
     const [service, tasks, nodes] = await Promise.all([
-      client.json<ServiceObject>('GET', `/services/${serviceId}`),
-      client.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [serviceId] } } }),
-      client.json<NodeObject[]>('GET', '/nodes'),
+      client.call('GET /services/{id}', { params: { id: serviceId } }),
+      client.call('GET /tasks', { query: { filters: { service: [serviceId] } } }),
+      client.call('GET /nodes'),
     ])
     if (service.JobStatus !== undefined && service.ScheduleStatus?.Running === false) {
       screen.verify(`job waits for its schedule ${service.ScheduleStatus.Schedule}`)

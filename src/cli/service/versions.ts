@@ -24,8 +24,7 @@ export const historyCommand: CommandSpec = {
   help: 'List the last ten versions of a service (Essaim only)',
   options: [LIST_FORMAT],
   async run(cli, [reference = ''], options) {
-    const path = `/services/${encodeURIComponent(reference)}/versions`
-    const versions = await cli.client().json<ServiceVersion[]>('GET', path)
+    const versions = await cli.client().call('GET /services/{id}/versions', { params: { id: reference } })
     const columns = Object.keys(FIELDS)
       .map((name) => `{{.${name}}}`)
       .join('\t')

@@ -11,16 +11,14 @@ import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
-import { stackPath } from './options.ts'
+import { stackParams } from './options.ts'
 
 type Variables = StackVariablesBody['Variables']
-
-const pathOf = (stack: string): string => `/stacks/${encodeURIComponent(stack)}/variables`
 
 /** An engine that does not know the route has no variables. Any other failure must stop a deployment. */
 export async function readStackVariables(cli: Cli, stack: string): Promise<Variables> {
   try {
-    return (await cli.client().json<StackVariablesBody>('GET', pathOf(stack))).Variables
+    return (await cli.client().call('GET /stacks/{name}/variables', { params: { name: stack } })).Variables
   } catch (error) {
     if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return {}
     throw error
@@ -28,12 +26,12 @@ export async function readStackVariables(cli: Cli, stack: string): Promise<Varia
 }
 
 async function update(cli: Cli, stack: string, body: StackVariablesUpdate): Promise<number> {
-  await cli.client().json('POST', pathOf(stack), { body })
+  await cli.client().call('POST /stacks/{name}/variables', { params: { name: stack }, body })
   for (const name of [...Object.keys(body.Set ?? {}), ...(body.Remove ?? [])]) cli.stdout.write(`${name}\n`)
   // The name may be misspelled. The change is made, so a failure of this question is no failure of the command.
   const releases = await cli
     .client()
-    .json<unknown[]>('GET', `${stackPath(stackOfVariables(stack))}/releases`)
+    .call('GET /stacks/{name}/releases', { params: stackParams(stackOfVariables(stack)) })
     .catch(() => undefined)
   if (releases?.length === 0) cli.stderr.write(`There is no stack ${stackOfVariables(stack)} yet.\n`)
   const next = stack === stackOfVariables(stack) ? `"essaim stack deploy ${stack}"` : 'commit of each preview'
@@ -102,7 +100,9 @@ const ls: CommandSpec = {
     },
   ],
   async run(cli, [stack = ''], options) {
-    const { Variables } = await cli.client().json<StackVariablesBody>('GET', pathOf(chooseSet(stack, options)))
+    const { Variables } = await cli
+      .client()
+      .call('GET /stacks/{name}/variables', { params: { name: chooseSet(stack, options) } })
     const rows = Object.entries(Variables).sort(([a], [b]) => (a < b ? -1 : 1))
     const columns = options['values'] === true ? '{{.Name}}\t{{.Value}}' : '{{.Name}}'
     const text = renderListing(rows, { fields: FIELDS, columns, format: options['format'] as string | undefined })

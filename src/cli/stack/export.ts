@@ -1,9 +1,7 @@
 /** The command `essaim stack export`. */
-import type { NetworkResource } from '../../shared/api-types/networks.ts'
-import type { StackSpecs } from '../../shared/api-types/releases.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import type { CommandSpec } from '../command.ts'
-import { stackPath } from './options.ts'
+import { stackParams } from './options.ts'
 
 export const stackExportCommand: CommandSpec = {
   name: 'export',
@@ -11,8 +9,8 @@ export const stackExportCommand: CommandSpec = {
   help: 'Print a Compose file that describes a running stack (Essaim only)',
   async run(cli, [stack = '']) {
     const [{ Specs }, networks, { formatStack }] = await Promise.all([
-      cli.client().json<StackSpecs>('GET', stackPath(stack)),
-      cli.client().json<NetworkResource[]>('GET', '/networks'),
+      cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
+      cli.client().call('GET /networks'),
       import('../../shared/compose/export.ts'),
     ])
     if (Specs.length === 0) throw notFound('stack', `nothing found in stack: ${stack}`)

@@ -19,9 +19,6 @@ const LOG_TIMEOUT_MS = 10_000
 /** Half of the lines of a build's log only name a layer. */
 const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
 
-export const releasePath = ({ Stack, Number }: Pick<Release, 'Stack' | 'Number'>): string =>
-  `/stacks/${encodeURIComponent(Stack)}/releases/${Number}`
-
 /**
  * Returns the release when it has ended.
  * @throws if the cluster does not answer for two minutes, or the user interrupts
@@ -35,7 +32,10 @@ export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet
       await progress?.show(release)
       if (!isInProgress(release)) return release
       await delay(POLL_MS, undefined, { signal: cli.signal })
-      release = await cli.client().json<Release>('GET', releasePath(release), { signal: cli.signal })
+      release = await cli.client().call('GET /stacks/{name}/releases/{number}', {
+        params: { name: release.Stack, number: release.Number },
+        signal: cli.signal,
+      })
       answeredMs = cli.now()
     } catch (error) {
       if (!cli.signal.aborted && !isRefusal(error) && cli.now() - answeredMs < PATIENCE_MS) continue
@@ -102,7 +102,13 @@ const quote = (lines: readonly string[]): string => lines.map((line) => `  | ${t
 
 async function readBuildLog(cli: Cli, release: Release, offset: number): Promise<Buffer> {
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
-  return buffer(await cli.client().raw('GET', `${releasePath(release)}/log`, { query: { offset }, signal }))
+  return buffer(
+    await cli.client().download('GET /stacks/{name}/releases/{number}/log', {
+      params: { name: release.Stack, number: release.Number },
+      query: { offset },
+      signal,
+    }),
+  )
 }
 
 /** Returns the last lines of the task or the build that made a release fail, with a heading; '' if there are none. */

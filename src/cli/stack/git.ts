@@ -8,7 +8,6 @@ import {
   type StackGit,
   type StackGitUpdate,
 } from '../../shared/api-types/git.ts'
-import type { Release } from '../../shared/api-types/releases.ts'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { ageNs, sizeBytes } from '../../shared/base/units.ts'
 import { readText } from '../../shared/compose/files.ts'
@@ -19,7 +18,7 @@ import { registryAuthOf } from '../registry-auth.ts'
 import { announceWait } from '../waiting.ts'
 import { currentFolder } from './folder.ts'
 import { isRefusal, showRelease } from './follow.ts'
-import { COMPOSE_FILE, CONFIRM, stackPath, WAIT_OPTIONS } from './options.ts'
+import { COMPOSE_FILE, CONFIRM, WAIT_OPTIONS, stackParams } from './options.ts'
 
 export const GIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--git <url>', help: 'Follow a branch of a repository, as URL#BRANCH, and deploy each push (Essaim only)' },
@@ -48,8 +47,6 @@ const PREVIEW_OPTIONS: readonly OptionSpec[] = [
 const POLL_MS = 200
 /** The leader may have other repositories to fetch first. */
 const PATIENCE_MS = 10 * 60_000
-
-const gitPath = (stack: string): string => `${stackPath(stack)}/git`
 
 /** Leaves out the fields without a value. */
 const given = <T extends object>(fields: { readonly [K in keyof T]: T[K] | undefined }): T =>
@@ -120,7 +117,7 @@ const UNTIL_RESUMED = 'until an admin runs "essaim backup resume", because the c
 
 /** Changes the settings, and waits for the release that this causes. */
 async function change(cli: Cli, stack: string, body: StackGitUpdate, options: OptionValues): Promise<number> {
-  let git = await cli.client().json<StackGit>('POST', gitPath(stack), { body })
+  let git = await cli.client().call('POST /stacks/{name}/git', { params: stackParams(stack), body })
   const deploys = isDue(git, stack) && options['detach'] !== true
   if (deploys && git.Paused === true)
     throw failedPrecondition('automation-paused', `the settings are stored, but nothing is deployed ${UNTIL_RESUMED}`)
@@ -138,7 +135,7 @@ async function awaitCommit(cli: Cli, stack: string): Promise<StackGit> {
   for (const startMs = cli.now(); cli.now() - startMs < PATIENCE_MS;) {
     await delay(POLL_MS, undefined, { signal: cli.signal })
     try {
-      const git = await cli.client().json<StackGit>('GET', gitPath(stack), { signal: cli.signal })
+      const git = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack), signal: cli.signal })
       if (!isDue(git, stack)) return git
     } catch (error) {
       if (isRefusal(error)) throw error
@@ -162,7 +159,9 @@ async function showOutcome(cli: Cli, git: StackGit, stack: string, options: Opti
   }
   if (options['quiet'] !== true) cli.stdout.write(toLines([`Commit ${shortCommit(Commit)}: ${Subject}`]))
   if (State === 'unchanged' || State === 'sleeping') return 0
-  const release = await cli.client().json<Release>('GET', `${stackPath(stack)}/releases/${number ?? 0}`)
+  const release = await cli
+    .client()
+    .call('GET /stacks/{name}/releases/{number}', { params: { name: stack, number: number ?? 0 } })
   const status = await showRelease(cli, release, options)
   if (status === 0 && URL !== undefined) cli.stdout.write(toLines([URL]))
   return status
@@ -207,8 +206,8 @@ function formatBranches(branches: readonly FollowedBranch[]): string {
 export async function disconnect(cli: Cli, stack: string): Promise<'stack' | 'preview' | undefined> {
   try {
     // A removal that finds nothing would be a failure in the audit log.
-    const { Stack } = await cli.client().json<StackGit>('GET', gitPath(stack))
-    await cli.client().json('DELETE', gitPath(stack))
+    const { Stack } = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack) })
+    await cli.client().call('DELETE /stacks/{name}/git', { params: stackParams(stack) })
     const preview = `Removing the preview ${stack} with its volumes; it returns with the next commit`
     cli.stdout.write(toLines([Stack === stack ? `Disconnecting the repository of ${stack}` : preview]))
     return Stack === stack ? 'stack' : 'preview'
@@ -239,9 +238,9 @@ export const stackUpdate: CommandSpec = {
     const body = { ...(await readUpdate(cli, options)), ...(options['redeploy'] === true && { Redeploy: true }) }
     if (options['disconnect'] !== true) return await change(cli, stack, body, options)
     if (Object.keys(body).length > 0) throw invalidArgument('flag', '--disconnect cannot be combined with other flags')
-    const { Stack } = await cli.client().json<StackGit>('GET', gitPath(stack))
+    const { Stack } = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack) })
     if (Stack !== stack) throw invalidArgument('flag', `${stack} is a preview of ${Stack}; "stack rm" removes it`)
-    await cli.client().json('DELETE', gitPath(stack))
+    await cli.client().call('DELETE /stacks/{name}/git', { params: stackParams(stack) })
     cli.stdout.write(`${stack} no longer follows a repository.\n`)
     return 0
   },
@@ -254,7 +253,7 @@ export const stackGit: CommandSpec = {
   options: [{ flags: '--format <string>', choices: ['json'], help: "Format output ('json')" }],
   async run(cli, [stack = ''], { format }) {
     if (format !== undefined && format !== 'json') throw invalidArgument('flag', '--format must be json')
-    const git = await cli.client().json<StackGit>('GET', gitPath(stack))
+    const git = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack) })
     if (format === 'json') cli.stdout.write(`${JSON.stringify(git)}\n`)
     else {
       const error = toLines(git.Error === undefined ? [] : [`Cannot be read:  ${git.Error}`])

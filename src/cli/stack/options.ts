@@ -13,10 +13,10 @@ export function checkName(stack: string): void {
   if (stack.trim() === '' || /[:/\s]/.test(stack)) throw invalidArgument('stack-name', `invalid stack name: "${stack}"`)
 }
 
-/** Returns the path of a stack in the API. @throws invalid-argument `stack-name` */
-export function stackPath(stack: string): string {
+/** Returns the parameters for a stack's routes. @throws invalid-argument `stack-name` */
+export function stackParams(stack: string): { readonly name: string } {
   checkName(stack)
-  return `/stacks/${encodeURIComponent(stack)}`
+  return { name: stack }
 }
 
 export const CONFIRM: OptionSpec = {

@@ -1,6 +1,6 @@
 /** Reads the files of a project that a release needs, and sends those that the cluster lacks. */
 import { existsSync, realpathSync } from 'node:fs'
-import type { MissingFiles, ReleaseBuild } from '../../shared/api-types/releases.ts'
+import type { ReleaseBuild } from '../../shared/api-types/releases.ts'
 import { LocalTrees } from '../../stacks/file-trees/local.ts'
 import { addProjectPath, type ProjectPath } from '../../stacks/file-trees/project.ts'
 import { sendTree } from '../../stacks/file-trees/transfer.ts'
@@ -35,11 +35,12 @@ export class ProjectFiles {
   ): Promise<void> {
     let sentBytes = 0
     for (const tree of this.#trees) {
-      const path = `/stacks/${encodeURIComponent(stack)}/files/${tree}`
+      const params = { name: stack, tree: tree }
       const options = { contentType: 'application/zstd', ...(signal && { signal }) }
       await sendTree(
         this.#local,
-        async (stream) => (await client.json<MissingFiles>('POST', path, { ...options, stream })).Missing,
+        async (stream) =>
+          (await client.call('POST /stacks/{name}/files/{tree}', { params, ...options, stream })).Missing,
         (bytes) => onProgress?.((sentBytes += bytes)),
       )
     }

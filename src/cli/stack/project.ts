@@ -1,6 +1,6 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
-import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
+import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { formatSize } from '../../shared/base/units.ts'
@@ -14,8 +14,8 @@ import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { readStackVariables } from './env.ts'
 import { currentFolder, toComposePath, toLocalPath } from './folder.ts'
-import { stackPath } from './options.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
+import { stackParams } from './options.ts'
 
 export interface LocalProject {
   readonly request: ReleaseRequest
@@ -39,7 +39,7 @@ export async function readProject(
 ): Promise<LocalProject> {
   const named = (options['composeFile'] as string[] | undefined) ?? []
   const [specs, stackVariables, stdin] = await Promise.all([
-    cli.client().json<StackSpecs>('GET', stackPath(stack)),
+    cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
   ])

@@ -7,9 +7,9 @@ import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
 import { parseDuration } from '../values.ts'
-import { describeEnd, followRelease, formatLastLines, isRefusal, releasePath, showRelease } from './follow.ts'
+import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
-import { COMPOSE_FILE, CONFIRM, stackPath, WAIT_OPTIONS } from './options.ts'
+import { COMPOSE_FILE, CONFIRM, WAIT_OPTIONS, stackParams } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
 
@@ -98,7 +98,9 @@ const cancel: CommandSpec = {
   async run(cli, [stack = ''], options) {
     const running = (await listReleases(cli, stack)).find(isInProgress)
     if (running === undefined) throw failedPrecondition('no-release', `the stack ${stack} has no release in progress`)
-    const cancelled = await cli.client().json<Release>('POST', `${releasePath(running)}/cancel`)
+    const cancelled = await cli
+      .client()
+      .call('POST /stacks/{name}/releases/{number}/cancel', { params: { name: running.Stack, number: running.Number } })
     if (options['detach'] === true) return 0
     const ended = await followRelease(cli, cancelled, { quiet: options['quiet'] === true })
     cli.stdout.write(toLines([describeEnd(ended), ...ended.Notes]))
@@ -136,7 +138,7 @@ function parseNumber(text: string): number {
 }
 
 async function listReleases(cli: Cli, stack: string): Promise<readonly Release[]> {
-  const all = await cli.client().json<Release[]>('GET', `${stackPath(stack)}/releases`)
+  const all = await cli.client().call('GET /stacks/{name}/releases', { params: stackParams(stack) })
   if (all.length === 0) throw notFound('stack', `stack ${stack} has no releases; "essaim stack ls" lists the stacks`)
   return all
 }
@@ -153,7 +155,9 @@ function findRelease(all: readonly Release[], number: number): Release {
 type Request = ReleaseRequest | RollbackRequest
 
 async function makePlan(cli: Cli, stack: string, body: Request): Promise<ReleasePlan> {
-  const plan = await cli.client().json<ReleasePlan>('POST', `${stackPath(stack)}/plan`, { body, signal: cli.signal })
+  const plan = await cli
+    .client()
+    .call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
   cli.stderr.write(toLines(plan.Warnings))
   return plan
 }
@@ -189,7 +193,7 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {
   try {
-    return await cli.client().json<Release>('POST', `${stackPath(stack)}/releases`, { body })
+    return await cli.client().call('POST /stacks/{name}/releases', { params: stackParams(stack), body })
   } catch (error) {
     // The leader may have died after it had stored the release.
     if (!isRefusal(error))

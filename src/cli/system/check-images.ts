@@ -1,5 +1,5 @@
 /** `essaim system check --images`. */
-import type { ImagesCheckReport, LayerFinding } from '../../shared/api-types/images.ts'
+import type { LayerFinding } from '../../shared/api-types/images.ts'
 import type { Cli } from '../command.ts'
 import { formatJson } from '../output/template.ts'
 
@@ -7,7 +7,7 @@ const short = (id: string): string => id.replace('sha256:', '').slice(0, 12)
 
 /** Returns 1 if the user has something left to do: a layer could not be checked, or containers must restart. */
 export async function checkImages(cli: Cli, asJson: boolean, isQuiet: boolean): Promise<0 | 1> {
-  const report = await cli.client().json<ImagesCheckReport>('POST', '/images/check')
+  const report = await cli.client().call('POST /images/check')
   const { Layers, Findings } = report
   const failed = Findings.filter(({ State }) => State === 'failed').length
   const repaired = Findings.length - failed

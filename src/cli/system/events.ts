@@ -54,7 +54,7 @@ export const events: CommandSpec = {
       until: parseInstant(options['until'] as string | undefined, cli.now()),
       filters: parseFilters(options['filter'] as string[] | undefined),
     }
-    for await (const event of cli.client().messages<EngineEvent>('GET', '/events', { query, signal: cli.signal }))
+    for await (const event of cli.client().lines('GET /events', { query, signal: cli.signal }))
       cli.stdout.write(toOutputText(cli.stdout, render(event)))
     return 0
   },

@@ -35,7 +35,7 @@ async function show(cli: Cli, options: OptionValues): Promise<ExitStatus> {
     throw invalidArgument('bad-option', `--sort must be one of ${Object.keys(SORT_KEYS).join(', ')}`)
   const view = { tasks: options['tasks'] === true, sort: sort as keyof typeof SORT_KEYS }
   const read = (): Promise<CurrentUsage> =>
-    cli.client().json<CurrentUsage>('GET', '/metrics/current', { query: { tasks: view.tasks }, signal: cli.signal })
+    cli.client().call('GET /metrics/current', { query: { tasks: view.tasks }, signal: cli.signal })
   let usage = await read()
   if (format === 'json' || options['stream'] === false || !cli.stdout.isTTY) {
     cli.stdout.write(format === 'json' ? `${JSON.stringify(usage)}\n` : formatTop(usage, view))

@@ -11,6 +11,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { sizeBytes } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { binarySize } from '../output/units.ts'
+import { Flags } from '../parse/given-flags.ts'
 
 const badOption = (flag: string, value: unknown, allowed: string): Error =>
   invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
@@ -31,7 +32,6 @@ export function parseOption(
 
 const camel = (flag: string): string => flag.replaceAll(/-(.)/g, (_all, letter: string) => letter.toUpperCase())
 export const listOf = (options: OptionValues, flag: string) => options[camel(flag)] as readonly string[] | undefined
-export const userPath = (name = ''): string => `/users/${encodeURIComponent(name)}`
 
 export const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--limit-cpu <decimal>', help: 'Sum of the CPU limits of all tasks (0: no limit)' },
@@ -63,7 +63,7 @@ export async function updateGrants(
   options: OptionValues,
   suffixes: { readonly add?: string; readonly remove?: string },
 ): Promise<UserJson> {
-  const { Spec, Version } = await cli.client().json<UserJson>('GET', userPath(name))
+  const { Spec, Version } = await cli.client().call('GET /users/{id}', { params: { id: name } })
   const changed = GRANT_NAMES.map((grant) => {
     const { flag } = GRANTS[grant]
     const old = Spec.Grants[grant] ?? []
@@ -78,8 +78,8 @@ export async function updateGrants(
   // A newer cluster may have kinds of grants that this client does not know.
   const Grants = { ...Spec.Grants, ...Object.fromEntries(changed) }
   const Limits = { ...Spec.Limits, ...parseLimits(options, Spec.Limits) }
-  const body = { Name: Spec.Name, Role: options['role'] ?? Spec.Role, Grants, Limits }
-  return cli.client().json('POST', `${userPath(name)}/update`, { body, query: { version: Version.Index } })
+  const body = { Name: Spec.Name, Role: new Flags(options).text('role') ?? Spec.Role, Grants, Limits }
+  return cli.client().call('POST /users/{id}/update', { params: { id: name }, body, query: { version: Version.Index } })
 }
 
 export function formatGrants({ Spec: { Grants, Limits } }: UserJson, kinds = GRANT_NAMES): readonly string[] {
@@ -113,7 +113,7 @@ export const stackGrant: CommandSpec = {
     const isChange = Object.values(options).some((value) => value !== undefined)
     const account = isChange
       ? await updateGrants(cli, STACK_ACCOUNT + stack, options, { add: '' })
-      : await cli.client().json<UserJson>('GET', userPath(STACK_ACCOUNT + stack))
+      : await cli.client().call('GET /users/{id}', { params: { id: STACK_ACCOUNT + stack } })
     return printStackGrants(cli, account)
   },
 }

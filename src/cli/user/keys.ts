@@ -1,13 +1,12 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
-import type { KeyLink, KeyLinkRequest, KeyRemoval, UserKey } from '../../shared/api-types/keys.ts'
-import type { UserJson } from '../../shared/api-types/users.ts'
+import type { KeyLinkRequest, UserKey } from '../../shared/api-types/keys.ts'
 import { ageNs, humanDuration } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
-import { parseOption, userPath } from './grants.ts'
+import { parseOption } from './grants.ts'
 
 export const LIFE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--expires <duration>', help: 'Life of the key, and of each renewal (default 365d)' },
@@ -33,7 +32,7 @@ export function parseLife(cli: Cli, options: OptionValues): Omit<KeyLinkRequest,
 }
 
 export async function printLink(cli: Cli, body: KeyLinkRequest, isQuiet = false): Promise<void> {
-  const { User, Link, Expires, LastDate } = await cli.client().json<KeyLink>('POST', '/users/links', { body })
+  const { User, Link, Expires, LastDate } = await cli.client().call('POST /users/links', { body })
   if (isQuiet) return void cli.stdout.write(`${Link}\n`)
   cli.stdout.write(
     `Send this command to ${User} as you would send a password. It works once, until ${Expires.slice(0, 16).replace('T', ' ')} UTC.\n` +
@@ -56,15 +55,18 @@ export const REMOVAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '--keep-made', help: 'Keep the keys and passkeys that were made with it (only for admins)' },
 ]
 
-export const toRemovalQuery = (options: OptionValues) => ({ force: options['force'], 'keep-made': options['keepMade'] })
+export const toRemovalQuery = (options: OptionValues) => ({
+  force: options['force'] === true,
+  'keep-made': options['keepMade'] === true,
+})
 
 /** Returns a warning about the keys and passkeys that a user has made for others, or ''. The user may have kept a copy. */
 export async function warnOfMadeKeys(cli: Cli, user: string): Promise<string> {
-  const { ID } = await cli.client().json<UserJson>('GET', userPath(user))
+  const { ID } = await cli.client().call('GET /users/{id}', { params: { id: user } })
   // An earlier version has no such list.
   const keys = await cli
     .client()
-    .json<UserKey[]>('GET', '/keys')
+    .call('GET /keys')
     .catch(() => [])
   const made = keys.filter(({ Kind, User, MadeWith }) => Kind !== 'link' && User !== user && MadeWith.includes(ID))
   const list = made.map((each) => `${each.ID} of ${each.User}`).join(', ')
@@ -94,7 +96,7 @@ const list: CommandSpec = {
   help: 'List keys, passkeys and unused links',
   options: [LIST_FORMAT, { flags: '-q, --quiet', help: 'Only display IDs' }],
   async run(cli, [user], { format, quiet }) {
-    const keys = (await cli.client().json<UserKey[]>('GET', '/keys')).filter(({ User }) => User === (user ?? User))
+    const keys = (await cli.client().call('GET /keys')).filter(({ User }) => User === (user ?? User))
     const fields = keyFields(cli.now())
     const listing = renderListing(
       keys.sort((a, b) => a.User.localeCompare(b.User, 'en')),
@@ -132,7 +134,7 @@ const remove: CommandSpec = {
   run: (cli, keys, options) =>
     forEach(cli, keys, async (id) => {
       const query = toRemovalQuery(options)
-      const { Removed } = await cli.client().json<KeyRemoval>('DELETE', `/keys/${encodeURIComponent(id)}`, { query })
+      const { Removed } = await cli.client().call('DELETE /keys/{id}', { params: { id }, query })
       for (const each of Removed) cli.stdout.write(`Removed ${each}\n`)
     }),
 }

@@ -1,4 +1,4 @@
-/** The replies of those routes of Docker that our clients read. Docker's specification defines them, so they have no schemas. */
+/** The replies of those routes of Docker that our clients call by name. Docker's specification defines them, so they have no schemas. */
 import type { Node, Swarm } from './cluster.ts'
 import type {
   ContainerCreateResponse,
@@ -35,25 +35,26 @@ export interface DockerReplies {
   'GET /version': VersionReply
   'GET /system/df': DiskUsageReply
 
-  'GET /containers/json': readonly ContainerSummary[]
+  'GET /containers/json': ContainerSummary[]
   'POST /containers/create': ContainerCreateResponse
   'POST /containers/prune': ContainerPruneResponse
   'GET /containers/{id}/json': ContainerInspect
   'GET /containers/{id}/top': ContainerTop
-  'GET /containers/{id}/changes': readonly FilesystemChange[] | null
+  'GET /containers/{id}/changes': FilesystemChange[] | null
   /** With `stream=0`. */
   'GET /containers/{id}/stats': ContainerStats
   'POST /containers/{id}/update': ContainerUpdateResponse
   'POST /containers/{id}/wait': ContainerWaitResponse
   'POST /containers/{id}/exec': { readonly Id: string }
+  'POST /exec/{id}/resize': undefined
   'GET /exec/{id}/json': ExecInspect
 
-  'GET /images/json': readonly ImageSummary[]
-  'GET /images/search': readonly ImageSearchResult[]
+  'GET /images/json': ImageSummary[]
+  'GET /images/search': ImageSearchResult[]
   'POST /images/prune': ImagesPruneReport
   'GET /images/{name...}/json': ImageInspect
-  'GET /images/{name...}/history': readonly ImageHistoryItem[]
-  'DELETE /images/{name...}': readonly ImageDeleteItem[]
+  'GET /images/{name...}/history': ImageHistoryItem[]
+  'DELETE /images/{name...}': ImageDeleteItem[]
   'POST /commit': { readonly Id: string }
   'POST /build/prune': { readonly CachesDeleted: readonly string[] | null; readonly SpaceReclaimed: number }
 
@@ -61,35 +62,39 @@ export interface DockerReplies {
   'POST /volumes/create': Volume
   'POST /volumes/prune': VolumesPruneReport
   'GET /volumes/{name}': Volume
+  'DELETE /volumes/{name}': undefined
 
-  'GET /networks': readonly NetworkResource[]
+  'GET /networks': NetworkResource[]
   'POST /networks/create': { readonly Id: string; readonly Warning?: string }
   'POST /networks/prune': { readonly NetworksDeleted: readonly string[] | null }
   'GET /networks/{id}': NetworkResource
 
-  'GET /plugins': readonly Plugin[]
-  'GET /plugins/privileges': readonly PluginPrivilege[] | null
+  'GET /plugins': Plugin[]
+  'GET /plugins/privileges': PluginPrivilege[] | null
   'GET /plugins/{name...}/json': Plugin
 
   'GET /swarm': Swarm
   /** The node's id. */
   'POST /swarm/init': string
   'GET /swarm/unlockkey': { readonly UnlockKey: string }
-  'GET /nodes': readonly Node[]
+  'GET /nodes': Node[]
   'GET /nodes/{id}': Node
-  'GET /services': readonly Service[]
+  'POST /nodes/{id}/update': undefined
+  'GET /services': Service[]
   'POST /services/create': ServiceCreateResponse
   'GET /services/{id}': Service
   /** Old engines answer without a body. */
   'POST /services/{id}/update': ServiceUpdateResponse | undefined
-  'GET /tasks': readonly Task[]
+  'GET /tasks': Task[]
   'GET /tasks/{id}': Task
-  'GET /secrets': readonly Secret[]
+  'GET /secrets': Secret[]
   'POST /secrets/create': { readonly ID: string }
   'GET /secrets/{id}': Secret
-  'GET /configs': readonly Config[]
+  'DELETE /secrets/{id}': undefined
+  'GET /configs': Config[]
   'POST /configs/create': { readonly ID: string }
   'GET /configs/{id}': Config
+  'DELETE /configs/{id}': undefined
 }
 
 /** The messages of the routes that stream JSON. */

@@ -2,6 +2,7 @@
 import type { ContainerSummary } from './containers.ts'
 import type { ImageSummary } from './images.ts'
 import type { Volume, VolumeUsage } from './volumes.ts'
+import type { ClusterInfo } from './cluster.ts'
 
 export interface VersionReply {
   readonly Platform: { readonly Name: string }
@@ -36,7 +37,7 @@ export interface SwarmInfo {
   readonly RemoteManagers: readonly PeerNode[] | null
   readonly Nodes?: number
   readonly Managers?: number
-  readonly Cluster?: unknown
+  readonly Cluster?: Partial<ClusterInfo>
 }
 
 export interface GenericResourceInfo {

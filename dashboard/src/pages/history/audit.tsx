@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact'
-import type { AuditEntry, UserJson } from '../../../../src/shared/api-types/users.ts'
+import type { AuditEntry } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive, useLoader } from '../../data/live.ts'
@@ -59,9 +59,9 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
 /** Shows every change, shell, login and refusal. `children` are further filters. */
 export function AuditLog({ since, children }: { readonly since: string; readonly children: ComponentChildren }) {
   const [user, setUser] = useParam('user')
-  const names = useLive<UserJson[]>('/users', { everyMs: 60_000 }).data?.map(({ Spec }) => Spec.Name) ?? []
-  const query = { since, user, tail: MAX_ENTRIES }
-  const live = useLoader(`audit ${since} ${user}`, (signal) => api.get<AuditEntry[]>('/audit', { query, signal }))
+  const names = useLive('GET /users', { everyMs: 60_000 }).data?.map(({ Spec }) => Spec.Name) ?? []
+  const query = { since, user: user === '' ? [] : [user], tail: MAX_ENTRIES }
+  const live = useLoader(`audit ${since} ${user}`, (signal) => api.call('GET /audit', { query, signal }))
   const empty = (
     <Empty title="No entries in this time" command="essaim api enable">
       The audit log is written once the cluster accepts users.

@@ -1,5 +1,5 @@
 /** What happened, and who did it? */
-import type { History } from '../../../../src/shared/api-types/history.ts'
+import { HISTORY_LEVELS } from '../../../../src/shared/api-types/history.ts'
 import { api } from '../../api.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useNodes, useServices } from '../../data/cluster.ts'
@@ -50,15 +50,11 @@ function HistoryEvents({ since }: { readonly since: string }) {
   const [name] = useParam('about')
   const [level] = useParam('level')
   const tail = Number(useParam('tail')[0]) || PAGE_ENTRIES
-  const query = { name, level, since, tail }
-  const live = useLoader(
-    `history ${JSON.stringify(query)}`,
-    (signal) => api.get<History>('/history', { query, signal }),
-    {
-      on: ['service', 'node'],
-      everyMs: 5_000,
-    },
-  )
+  const query = { name, level: HISTORY_LEVELS.find((known) => known === level), since, tail }
+  const live = useLoader(`history ${JSON.stringify(query)}`, (signal) => api.call('GET /history', { query, signal }), {
+    on: ['service', 'node'],
+    everyMs: 5_000,
+  })
   const more = (): void => setParams({ tail: Math.min(tail + PAGE_ENTRIES, MAX_ENTRIES) })
   const flags = ['--since', since, ...(level === '' ? [] : ['--level', level])]
   return (

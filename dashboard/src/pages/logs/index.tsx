@@ -1,5 +1,4 @@
 /** The Logs page: searches and follows the logs of all services, of a stack, or of one service. */
-import type { LogServices } from '../../../../src/shared/api-types/logs.ts'
 import { setParams, useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { Page } from '../../ui/index.ts'
@@ -9,7 +8,7 @@ export function LogsPage() {
   const [service] = useParam('service')
   const [stack] = useParam('stack')
   // This asks all nodes, so it is not repeated often.
-  const known = useLive<LogServices>('/logs/services', { everyMs: 300_000 }).data?.Services ?? []
+  const known = useLive('GET /logs/services', { everyMs: 300_000 }).data?.Services ?? []
   const stacks = new Set([stack, ...known.map(({ Stack }) => Stack)].filter(Boolean))
   const services = new Set([service, ...known.map(({ Name }) => Name)].filter(Boolean))
   const isRemoved = (name: string): boolean =>

@@ -21,7 +21,7 @@ export interface LogPage {
 }
 
 async function* search(query: LogQuery, signal: AbortSignal): AsyncGenerator<LogSearchMessage> {
-  for await (const message of api.messages<LogSearchMessage & { error?: string }>('GET', '/logs', {
+  for await (const message of api.lines('GET /logs', {
     query: { ...query },
     signal,
   })) {

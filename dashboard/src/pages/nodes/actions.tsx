@@ -5,8 +5,12 @@ import { ActionDialog, formatList, Loaded, nodeNameOf } from '../../ui/index.ts'
 import { ForecastView, listWaiting, useForecast } from './forecast.tsx'
 
 async function setAvailability({ ID }: Node, Availability: string): Promise<void> {
-  const { Spec, Version } = await api.get<Node>(`/nodes/${ID}`)
-  await api.post(`/nodes/${ID}/update`, { query: { version: Version.Index }, body: { ...Spec, Availability } })
+  const { Spec, Version } = await api.call('GET /nodes/{id}', { params: { id: ID } })
+  await api.call('POST /nodes/{id}/update', {
+    params: { id: ID },
+    query: { version: Version.Index },
+    body: { ...Spec, Availability },
+  })
 }
 
 export function DrainDialog({ node }: { readonly node: Node }) {

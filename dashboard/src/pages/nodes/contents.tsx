@@ -1,6 +1,6 @@
 /** The tasks and volumes that are on a node. */
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
-import type { CurrentUsage, TaskUsage } from '../../../../src/shared/api-types/metrics.ts'
+import type { TaskUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { Task } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { href } from '../../app/router.ts'
@@ -90,7 +90,9 @@ const listLiving = (tasks: readonly Task[], node: Node): readonly Task[] =>
 export function NodeTasks({ node }: { readonly node: Node }) {
   const tasks = useTasks()
   const names = new Map(useServices().data?.map((service) => [service.ID, serviceNameOf(service)]))
-  const usage = new Map(useLive<CurrentUsage>('/metrics/current?tasks=true').data?.Tasks.map((each) => [each.ID, each]))
+  const usage = new Map(
+    useLive('GET /metrics/current', { query: { tasks: true } }).data?.Tasks.map((each) => [each.ID, each]),
+  )
   const volumes = useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID) ?? []
   const toRow = (task: Task): Row => {
     const service = names.get(task.ServiceID ?? '') ?? task.ServiceID ?? ''

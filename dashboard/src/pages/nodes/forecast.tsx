@@ -25,7 +25,7 @@ import {
 
 /** A forecast reads all tasks on the leader, so events of tasks do not repeat it. */
 export const useForecast = ({ ID }: Node, event: NodeEvent): Live<NodeForecast> =>
-  useLive(`/nodes/${ID}/forecast?event=${event}`, { on: ['node'] })
+  useLive('GET /nodes/{id}/forecast', { params: { id: ID }, query: { event }, on: ['node'] })
 
 export const listWaiting = ({ Tasks }: NodeForecast): readonly string[] =>
   Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => Name)

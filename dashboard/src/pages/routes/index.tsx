@@ -1,6 +1,6 @@
 /** Why does this URL fail? */
 import type { DomainCertificate, HttpRoute, HttpStatus } from '../../../../src/shared/api-types/http.ts'
-import type { MetricsHistory, Series } from '../../../../src/shared/api-types/metrics.ts'
+import type { Series } from '../../../../src/shared/api-types/metrics.ts'
 import { href } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
@@ -26,7 +26,7 @@ export function RoutesPage() {
 }
 
 function AllRoutes() {
-  const live = useLive<HttpStatus>('/http', { on: ['service'], everyMs: 5_000 })
+  const live = useLive('GET /http', { on: ['service'], everyMs: 5_000 })
   const wanted = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
   const routes = (live.data?.Routes ?? [])
     .map((route) => ({ ...route, wantedTasks: wanted.get(route.Service) }))
@@ -217,7 +217,9 @@ const OWN_COLUMNS: readonly Column<Series>[] = [
 
 /** Rules, certificates and traces name the objects of all stacks, so only admins get them. */
 function OwnRoutes() {
-  const live = useLive<MetricsHistory>('/metrics/series?by=route&since=5m&metrics=Requests,Errors,LatencyP50')
+  const live = useLive('GET /metrics/series', {
+    query: { by: 'route', since: '5m', metrics: 'Requests,Errors,LatencyP50' },
+  })
   const empty = <Empty title="No traffic on your routes">A route appears here when it gets requests.</Empty>
   return (
     <Page title="Routes" summary="The traffic of your routes during the last five minutes.">

@@ -1,5 +1,4 @@
 import { useEffect, useState } from 'preact/hooks'
-import type { TraceStep } from '../../../../src/shared/api-types/http.ts'
 import { useParam } from '../../app/router.ts'
 import { refresh, useLive } from '../../data/live.ts'
 import { Advice, Command, Loaded, Section, State } from '../../ui/index.ts'
@@ -15,7 +14,7 @@ export function Trace() {
   const [typed, setTyped] = useState(url)
   useEffect(() => setTyped(url), [url])
   const whole = url.includes('://') ? url : `https://${url}`
-  const live = useLive<TraceStep[]>(url === '' ? undefined : `/http/trace?url=${encodeURIComponent(whole)}`)
+  const live = useLive(url === '' ? undefined : 'GET /http/trace', { query: { url: whole } })
   const submit = (event: Event): void => {
     event.preventDefault()
     if (typed.trim() === url) refresh()

@@ -1,5 +1,4 @@
 /** Shows why a service crashes, without a visit to its logs. */
-import type { LogSearchMessage } from '../../../../src/shared/api-types/logs.ts'
 import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import { api } from '../../api.ts'
 import { href } from '../../app/router.ts'
@@ -26,10 +25,10 @@ export function Crash({ service }: { readonly service: Service }) {
   const task = findCrashed(useTasks().data ?? [], service, useNow())
   const { data: lines } = useLoader<readonly string[]>(task && `crash ${service.ID}`, async (signal) => {
     const filters = { service: [service.ID], 'desired-state': ['shutdown'] }
-    const last = findCrashed(await api.get<Task[]>('/tasks', { query: { filters }, signal }), service, 0)
-    const query = { service: service.ID, task: last?.ID, tail: LINES }
+    const last = findCrashed(await api.call('GET /tasks', { query: { filters }, signal }), service, 0)
+    const query = { service: [service.ID], task: last?.ID, tail: LINES }
     const found: string[] = []
-    for await (const { Lines = [] } of api.messages<LogSearchMessage>('GET', '/logs', { query, signal }))
+    for await (const { Lines = [] } of api.lines('GET /logs', { query, signal }))
       found.push(...Lines.map(({ Text }) => Text))
     return found
   })

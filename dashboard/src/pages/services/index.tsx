@@ -1,5 +1,4 @@
 /** The list of services, and the page of one: what is it doing, and what has changed? */
-import type { History } from '../../../../src/shared/api-types/history.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
@@ -138,8 +137,7 @@ function HistoryEvents({
   readonly title: string
   readonly tail: number
 }) {
-  const query = new URLSearchParams({ service: name, since: '30d', tail: String(tail) })
-  const history = useLive<History>(`/history?${query}`, { on: ['service'] })
+  const history = useLive('GET /history', { query: { service: name, since: '30d', tail }, on: ['service'] })
   return (
     <Section title={title}>
       <Loaded live={history}>

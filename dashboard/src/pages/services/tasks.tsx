@@ -1,5 +1,4 @@
 /** The tasks of a service: where they run and why, and how far an update has come. */
-import type { CurrentUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import { href } from '../../app/router.ts'
 import { useNodes, useTasks, useVolumes } from '../../data/cluster.ts'
@@ -47,7 +46,7 @@ export function UpdateProgress({ service, tasks }: { readonly service: Service; 
 
 function useMeasures(service: Service): readonly ui.Column<Task>[] {
   const usage = new Map(
-    useLive<CurrentUsage>('/metrics/current?tasks=true').data?.Tasks.map(({ ID, Used }) => [ID, Used]),
+    useLive('GET /metrics/current', { query: { tasks: true } }).data?.Tasks.map(({ ID, Used }) => [ID, Used]),
   )
   const shapes = new Map(useShapes({ by: 'task', service: service.ID }).map(({ Name, Values }) => [Name, Values]))
   return createUsageColumns(

@@ -47,7 +47,7 @@ export async function runShell(element: HTMLElement, containerId: string, signal
   const terminal = openTerminal(element, signal)
   const streams = { AttachStdin: true, AttachStdout: true, AttachStderr: true, Tty: true }
   const body = { ...streams, Cmd: SHELL, Env: ['TERM=xterm-256color'], ConsoleSize: [terminal.rows, terminal.cols] }
-  const { Id } = await api.post<{ Id: string }>(`/containers/${encodeURIComponent(containerId)}/exec`, { body, signal })
+  const { Id } = await api.call('POST /containers/{id}/exec', { params: { id: containerId }, body, signal })
   const socket = api.startShell(Id)
   signal.addEventListener('abort', () => socket.close())
   let undrawnBytes = 0
@@ -60,7 +60,7 @@ export async function runShell(element: HTMLElement, containerId: string, signal
     terminal.onData((text) => socket.send(new TextEncoder().encode(text)))
     terminal.onResize(({ rows: h, cols: w }) => {
       // It fails only after the shell has ended.
-      api.post(`/exec/${encodeURIComponent(Id)}/resize`, { query: { h, w } }).catch(() => undefined)
+      api.call('POST /exec/{id}/resize', { params: { id: Id }, query: { h, w } }).catch(() => undefined)
     })
     terminal.focus()
   }

@@ -12,10 +12,10 @@ export async function update(
     resolvesImage = false,
   }: { readonly rollback?: number | undefined; readonly resolvesImage?: boolean } = {},
 ): Promise<string | undefined> {
-  const path = `/services/${encodeURIComponent(ID)}`
-  const { Spec, Version } = await api.get<Service>(path)
+  const params = { id: ID }
+  const { Spec, Version } = await api.call('GET /services/{id}', { params })
   // Otherwise a service with a bare tag would get today's image.
   const query = { version: Version.Index, rollback, resolveImage: resolvesImage ? undefined : '0' }
-  const reply = await api.post<{ Warnings?: readonly string[] | null }>(`${path}/update`, { query, body: change(Spec) })
-  return reply.Warnings?.join(' ') || undefined
+  const reply = await api.call('POST /services/{id}/update', { params, query, body: change(Spec) })
+  return reply?.Warnings?.join(' ') || undefined
 }

@@ -6,7 +6,7 @@ import { ActionButton, Ago, formatImage, formatSentence, Loaded, Section, Table,
 import { FieldChanges } from '../history/list.tsx'
 
 export const useVersions = ({ ID }: Service): Live<readonly ServiceVersion[]> =>
-  useLive(`/services/${encodeURIComponent(ID)}/versions`, { on: ['service'], everyMs: 60_000 })
+  useLive('GET /services/{id}/versions', { params: { id: ID }, on: ['service'], everyMs: 60_000 })
 
 const COLUMNS: readonly Column<ServiceVersion>[] = [
   { title: 'Version', cell: ({ Number }) => Number },

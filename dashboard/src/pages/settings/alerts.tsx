@@ -1,4 +1,4 @@
-import type { AlertFormat, AlertTarget, AlertTestReply } from '../../../../src/shared/api-types/status.ts'
+import type { AlertFormat, AlertTarget } from '../../../../src/shared/api-types/status.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
@@ -42,7 +42,7 @@ const EMPTY = (
 )
 
 export function Alerts() {
-  const targets = useLive<readonly AlertTarget[]>('/alerts')
+  const targets = useLive('GET /alerts')
   const [action] = useParam('action')
   const [name] = useParam('target')
   const add = (
@@ -76,7 +76,7 @@ function AddTarget() {
   const To = type === 'email' ? parseWords(to) : []
   const run = async (): Promise<string> => {
     const body = { URL: url.trim(), Format: type, Name: name, To, CA: ca.trim() }
-    return `Added ${(await api.post<AlertTarget>('/alerts/create', { body })).Name}. Test it now.`
+    return `Added ${(await api.call('POST /alerts/create', { body })).Name}. Test it now.`
   }
   // The URL is a password, so the command does not show it.
   const command = [
@@ -119,7 +119,7 @@ function AddTarget() {
 
 function TestTarget({ name }: { readonly name: string }) {
   const run = async (): Promise<string> => {
-    const reply = await api.post<AlertTestReply>(`/alerts/${encodeURIComponent(name)}/test`)
+    const reply = await api.call('POST /alerts/{name}/test', { params: { name } })
     if (reply.Error !== '') throw new Error(`The message did not arrive: ${reply.Error}`)
     return `${name} has accepted the message.`
   }
@@ -140,7 +140,7 @@ function RemoveTarget({ name }: { readonly name: string }) {
       confirm="Remove"
       command={['essaim', 'alert', 'rm', name]}
       loses="It gets no more messages, and its URL is deleted."
-      run={() => api.delete(`/alerts/${encodeURIComponent(name)}`)}
+      run={() => api.call('DELETE /alerts/{name}', { params: { name } })}
     />
   )
 }

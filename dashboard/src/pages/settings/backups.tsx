@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { BackupEnableReply, BackupStatus } from '../../../../src/shared/api-types/backups.ts'
+import type { BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
@@ -11,7 +11,7 @@ import { toFlags, useForm } from './form.ts'
 const PROBLEM_KINDS: readonly string[] = ['backup', 'no-backup', 'automation-paused']
 
 export function Backups() {
-  const status = useLive<BackupStatus>('/backups')
+  const status = useLive('GET /backups')
   const problems = useStatus().data?.Problems.filter(({ Kind }) => PROBLEM_KINDS.includes(Kind)) ?? []
   const [action] = useParam('action')
   const [recoveryKey, setRecoveryKey] = useState<string>()
@@ -52,7 +52,7 @@ export function Backups() {
           confirm="Resume"
           command="essaim backup resume"
           loses="Each stack gets its newest commit and images. If one of them has destroyed data, revert it first."
-          run={() => api.post('/backups/resume')}
+          run={() => api.call('POST /backups/resume')}
         />
       )}
       {action === 'disable' && (
@@ -61,7 +61,7 @@ export function Backups() {
           confirm="Turn off"
           command="essaim backup disable"
           loses="Data that is written from now on has no backup. The existing backups are kept."
-          run={() => api.post('/backups/disable')}
+          run={() => api.call('POST /backups/disable')}
         />
       )}
     </Section>
@@ -126,7 +126,7 @@ function Enable({ status, onKey }: { readonly status: BackupStatus; readonly onK
   const run = async (): Promise<string> => {
     const target = { URL: to || undefined, User: user || undefined, Password: password || undefined }
     const body = { ...target, Schedule: newSchedule || undefined, Keep: keep }
-    onKey((await api.post<BackupEnableReply>('/backups/enable', { body })).RecoveryKey)
+    onKey((await api.call('POST /backups/enable', { body })).RecoveryKey)
     return 'Backups are on.'
   }
   const flags = [toFlags('--to', to), toFlags('--user', user), toFlags('--password-file', password && '-')].flat()

@@ -1,7 +1,6 @@
 /** The section of the settings for keys and passkeys. */
 import { useState } from 'preact/hooks'
-import type { KeyLink, KeyRemoval, UserKey } from '../../../../src/shared/api-types/keys.ts'
-import type { UserJson } from '../../../../src/shared/api-types/users.ts'
+import type { KeyLink, UserKey } from '../../../../src/shared/api-types/keys.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
@@ -29,7 +28,7 @@ const COLUMNS: readonly Column<UserKey>[] = [
 ]
 
 export function Keys() {
-  const keys = useLive<readonly UserKey[]>('/keys')
+  const keys = useLive('GET /keys')
   const [action] = useParam('action')
   const [target] = useParam('target')
   const [link, setLink] = useState<KeyLink>()
@@ -67,10 +66,12 @@ export function Keys() {
 function AddPasskey() {
   const [{ Name }, bind] = useForm({ Name: '' })
   const add = async (): Promise<string> => {
-    const options = await api.post<PublicKeyCredentialCreationOptionsJSON>('/keys/passkeys/options')
-    const publicKey = PublicKeyCredential.parseCreationOptionsFromJSON(options)
+    const options: unknown = await api.call('POST /keys/passkeys/options')
+    const publicKey = PublicKeyCredential.parseCreationOptionsFromJSON(
+      options as PublicKeyCredentialCreationOptionsJSON,
+    )
     const Response = JSON.stringify(await navigator.credentials.create({ publicKey }).catch(explainPasskeyError))
-    await api.post('/keys/passkeys/create', { body: { Name: Name.trim(), Response } })
+    await api.call('POST /keys/passkeys/create', { body: { Name: Name.trim(), Response } })
     return 'The passkey logs you in from now on.'
   }
   // The browser checks the name first, or the device would keep a passkey that the cluster has refused.
@@ -85,7 +86,7 @@ function AddPasskey() {
 
 function CreateKeyLink({ onCreated }: { readonly onCreated: (link: KeyLink) => void }) {
   const own = useUser()?.Name ?? ''
-  const users = useLive<readonly UserJson[]>(useMay('admin') ? '/users' : undefined).data
+  const users = useLive(useMay('admin') ? 'GET /users' : undefined).data
   const names = users?.map(({ Spec }) => Spec.Name).sort() ?? [own]
   const [{ chosen }, bind] = useForm({ chosen: '' })
   const User = chosen || (names.includes(own) ? own : (names[0] ?? ''))
@@ -95,7 +96,7 @@ function CreateKeyLink({ onCreated }: { readonly onCreated: (link: KeyLink) => v
       command={['essaim', 'user', 'link', User || 'USER']}
       confirm="Create"
       disabled={User === ''}
-      run={() => api.post<KeyLink>('/users/links', { body: { User } }).then(onCreated)}
+      run={() => api.call('POST /users/links', { body: { User } }).then(onCreated)}
     >
       <Field
         label="User"
@@ -127,7 +128,7 @@ function CreatedLink({ link, onClose }: { readonly link: KeyLink; readonly onClo
 
 /** Shows which keys were made with a key or by a user, and lets an admin keep them. */
 export function useMadeWith(id: string) {
-  const made = (useLive<readonly UserKey[]>('/keys').data ?? []).filter(
+  const made = (useLive('GET /keys').data ?? []).filter(
     ({ Kind, MadeWith }) => Kind !== 'link' && MadeWith.includes(id),
   )
   const [keeps, setKeeps] = useState(false)
@@ -155,7 +156,7 @@ function Revoke({ chosen }: { readonly chosen: UserKey }) {
       confirm="Revoke"
       command={['essaim', 'key', 'rm', ...flags, chosen.ID]}
       loses={`It stops working at once, and so do its sessions.${loses}`}
-      run={() => api.delete<KeyRemoval>(`/keys/${chosen.ID}`, { query })}
+      run={() => api.call('DELETE /keys/{id}', { params: { id: chosen.ID }, query })}
     >
       {field}
     </ActionDialog>

@@ -1,5 +1,4 @@
 import { useState } from 'preact/hooks'
-import type { Swarm } from '../../../../src/shared/api-types/cluster.ts'
 import { href } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
@@ -10,7 +9,7 @@ export function AddNode() {
   const address = managers.find(({ Leader }) => Leader)?.Addr ?? 'MANAGER:2377'
   // A token lets any machine join, so it is neither loaded nor shown before somebody asks.
   const [role, setRole] = useState<'Worker' | 'Manager'>()
-  const swarm = useLive<Swarm>(role && '/swarm')
+  const swarm = useLive(role && 'GET /swarm')
   const advice =
     managers.length < 3
       ? 'With three, it survives the loss of one, so add managers first.'

@@ -37,7 +37,7 @@ const sortByName = <Row,>(rows: readonly Row[], toName: (row: Row) => string): r
   rows.toSorted((a, b) => compareNames(toName(a), toName(b)))
 
 export function Networks() {
-  const networks = useLive<readonly NetworkResource[]>('/networks', { on: ['network'] })
+  const networks = useLive('GET /networks', { on: ['network'] })
   const findUsers = useUsers(({ Networks }) => Networks?.map(({ Target }) => Target) ?? [])
   const formatKind = ({ Driver, Ingress, Internal, Options }: NetworkResource): string =>
     [Driver, Ingress && 'for published ports', Internal && 'internal', 'encrypted' in (Options ?? {}) && 'encrypted']
@@ -69,7 +69,7 @@ const formatImageName = ({ RepoTags, RepoDigests, Id }: ImageSummary): string =>
   RepoTags?.join(', ') || (RepoDigests?.[0] ?? Id).replace(/(sha256:.{12}).*/, '$1')
 
 export function Images() {
-  const images = useLive<readonly ImageSummary[]>('/images/json', { on: ['image'], everyMs: 60_000 })
+  const images = useLive('GET /images/json', { on: ['image'], everyMs: 60_000 })
   const findUsers = useUsers(({ ContainerSpec }) => ContainerSpec?.Image?.split('@') ?? [])
   const listNames = ({ Id, RepoTags, RepoDigests }: ImageSummary): readonly string[] =>
     [Id, ...(RepoTags ?? []), ...(RepoDigests ?? [])].map((name) => name.replace(/.*@/, ''))
@@ -113,7 +113,7 @@ interface PayloadProps {
 }
 
 function Payloads({ kind, title, summary }: PayloadProps) {
-  const payloads = useLive<readonly (Secret | Config)[]>(`/${kind}s`, { on: [kind], everyMs: 60_000 })
+  const payloads = useLive(`GET /${kind}s`, { on: [kind], everyMs: 60_000 })
   const findUsers = useUsers(({ ContainerSpec: container }) => [
     ...(container?.Secrets?.map(({ SecretID }) => SecretID) ?? []),
     ...(container?.Configs?.map(({ ConfigID }) => ConfigID) ?? []),
@@ -156,7 +156,7 @@ function RemovePayload({ kind }: Pick<PayloadProps, 'kind'>) {
       confirm="Remove"
       command={['docker', kind, 'rm', name]}
       loses="Its content is deleted, and versions of services that used it can no longer be restored."
-      run={() => api.delete(`/${kind}s/${encodeURIComponent(name)}`)}
+      run={() => api.call(`DELETE /${kind}s/{id}`, { params: { id: name } })}
     />
   )
 }

@@ -1,12 +1,6 @@
 /** The section of the settings for what admins grant to stacks. */
 import { useState } from 'preact/hooks'
-import {
-  GRANTS,
-  STACK_ACCOUNT,
-  STACK_GRANT_NAMES,
-  type OwnUser,
-  type UserJson,
-} from '../../../../src/shared/api-types/users.ts'
+import { GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES, type UserJson } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
@@ -44,8 +38,8 @@ const COLUMNS: readonly Column<UserJson>[] = [
 
 export function StackGrants() {
   const isAdmin = useMay('admin')
-  const all = useLive<readonly UserJson[]>(isAdmin ? '/users?stacks=1' : undefined).data
-  const own = useLive<OwnUser>('/whoami', { everyMs: 60_000 }).data?.StackGrants
+  const all = useLive(isAdmin ? 'GET /users' : undefined, { query: { stacks: true } }).data
+  const own = useLive('GET /whoami', { everyMs: 60_000 }).data?.StackGrants
   const rows = (isAdmin ? all : own) ?? []
   const [action] = useParam('action')
   const [target] = useParam('target')
@@ -83,8 +77,8 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
     }
   })
   const save = async (): Promise<void> => {
-    const path = `/users/${encodeURIComponent(STACK_ACCOUNT + form.stack)}`
-    const { Spec, Version } = await api.get<UserJson>(path)
+    const params = { id: STACK_ACCOUNT + form.stack }
+    const { Spec, Version } = await api.call('GET /users/{id}', { params })
     const lists = changes.map(
       ({ name, added, removed }) =>
         [
@@ -93,7 +87,7 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
         ] as const,
     )
     const body = { ...Spec, Grants: { ...Spec.Grants, ...Object.fromEntries(lists) } }
-    await api.post(`${path}/update`, { body, query: { version: Version.Index } })
+    await api.call('POST /users/{id}/update', { params, body, query: { version: Version.Index } })
   }
   const commands = (
     [

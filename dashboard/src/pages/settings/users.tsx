@@ -1,12 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { DashboardStatus } from '../../../../src/shared/api-types/dashboard.ts'
-import {
-  ALL_STACKS,
-  ROLES,
-  type ApiStatus,
-  type UserJson,
-  type UserRole,
-} from '../../../../src/shared/api-types/users.ts'
+import { ALL_STACKS, ROLES, type UserJson, type UserRole } from '../../../../src/shared/api-types/users.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
@@ -76,10 +69,10 @@ function OwnUser() {
 }
 
 function AllUsers() {
-  const hasApi = useLive<ApiStatus>('/api').data?.Enabled
-  const dashboard = useLive<DashboardStatus>('/dashboard').data
+  const hasApi = useLive('GET /api').data?.Enabled
+  const dashboard = useLive('GET /dashboard').data
   const isOn = dashboard && (hasApi || dashboard.URL !== '')
-  const users = useLive<readonly UserJson[]>('/users')
+  const users = useLive('GET /users')
   const [action] = useParam('action')
   const [name] = useParam('target')
   const chosen = users.data?.find(({ Spec }) => Spec.Name === name)
@@ -148,13 +141,16 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
   const flags = user
     ? [...toChanges('--stack', before, Stacks), ...toChanges('--view', viewedBefore, ViewedStacks)]
     : [...toFlags('--stack', ...named), ...toFlags('--view', ...ViewedStacks)]
-  const path = user ? `/users/${user.ID}/update` : '/users/create'
+  const save = () =>
+    user
+      ? api.call('POST /users/{id}/update', { params: { id: user.ID }, query: { version: user.Version.Index }, body })
+      : api.call('POST /users/create', { body })
   return (
     <ActionDialog
       title={user ? `Change ${Name}` : 'Add a user'}
       confirm={user ? 'Save' : 'Add'}
       command={['essaim', 'user', user ? 'update' : 'add', '--role', role, ...flags, name || 'NAME']}
-      run={() => api.post(path, { body, query: { version: user?.Version.Index } })}
+      run={save}
     >
       {!user && (
         <Field label="Name">
@@ -195,7 +191,7 @@ function RemoveUser({ user: { ID, Spec } }: { readonly user: UserJson }) {
       confirm="Remove"
       command={['essaim', 'user', 'rm', ...flags, Spec.Name]}
       loses={`Its keys and sessions stop working at once. Its stacks keep running.${Spec.Role === 'admin' ? ADMIN_KNOWS : ''}${loses}`}
-      run={() => api.delete(`/users/${ID}`, { query })}
+      run={() => api.call('DELETE /users/{id}', { params: { id: ID }, query })}
     >
       {field}
     </ActionDialog>

@@ -1,12 +1,11 @@
 /** Turns what the user has entered into the request for a release, with the same code as `essaim stack deploy`. */
-import type { Release, ReleaseContent, ReleaseService, StackSpecs } from '../../../../src/shared/api-types/releases.ts'
+import type { Release, ReleaseContent, ReleaseService } from '../../../../src/shared/api-types/releases.ts'
 import type { StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/shared/compose/running.ts'
 import { api } from '../../api.ts'
-import { releasePath, stackPath } from './data.ts'
 import type { Proposal } from './review.tsx'
 
 export const FILE_NAME = 'compose.yaml'
@@ -26,15 +25,20 @@ export interface Basis {
 export const NEW_STACK: Basis = { running: NOTHING_RUNS, variables: {}, release: undefined, hasDrifted: false }
 
 export async function loadBasis(stack: string): Promise<Basis> {
-  const path = stackPath(stack)
+  const params = { name: stack }
   const [specs, { Variables }, releases] = await Promise.all([
-    api.get<StackSpecs>(path),
-    api.get<StackVariablesBody>(`${path}/variables`),
-    api.get<Release[]>(`${path}/releases`),
+    api.call('GET /stacks/{name}', { params }),
+    api.call('GET /stacks/{name}/variables', { params }),
+    api.call('GET /stacks/{name}/releases', { params }),
   ])
   const ofFiles = releases.filter(({ Origin }) => Origin !== 'services')
   const last = ofFiles.find(({ State }) => State === 'complete') ?? ofFiles[0]
-  const release = last && { ...(await api.get<ReleaseContent>(`${releasePath(last)}/content`)), Number: last.Number }
+  const release = last && {
+    ...(await api.call('GET /stacks/{name}/releases/{number}/content', {
+      params: { name: last.Stack, number: last.Number },
+    })),
+    Number: last.Number,
+  }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
   return { running: toRunningStack(specs), variables: Variables, release, hasDrifted }
 }

@@ -5,7 +5,6 @@ import { href, navigate, useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import * as ui from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from '../settings/form.ts'
-import { stackPath } from './data.ts'
 
 const STATES: Readonly<Record<FollowedBranch['State'], ui.Description>> = {
   pending: { tone: 'busy', text: 'Is next' },
@@ -19,8 +18,6 @@ const STATES: Readonly<Record<FollowedBranch['State'], ui.Description>> = {
   removing: { tone: 'idle', text: 'Being removed' },
   expired: { tone: 'idle', text: 'Expired' },
 }
-
-const gitPath = (stack: string): string => `${stackPath(stack)}/git`
 
 const COLUMNS: readonly ui.Column<FollowedBranch>[] = [
   {
@@ -57,7 +54,7 @@ const COLUMNS: readonly ui.Column<FollowedBranch>[] = [
 ]
 
 export function Repository({ stack }: { readonly stack: string }) {
-  const live = useLive<StackGit>(gitPath(stack), { on: ['service'], everyMs: 3_000 })
+  const live = useLive('GET /stacks/{name}/git', { params: { name: stack }, on: ['service'], everyMs: 3_000 })
   const [action] = useParam('action')
   const [target] = useParam('target')
   const isMissing = live.error?.message.includes('follows no repository') === true
@@ -76,7 +73,7 @@ export function Repository({ stack }: { readonly stack: string }) {
           title={`Deploy the newest commit to ${target}`}
           confirm="Deploy"
           command={['essaim', 'stack', 'update', '--redeploy', target]}
-          run={() => api.post(gitPath(target), { body: { Redeploy: true } })}
+          run={() => api.call('POST /stacks/{name}/git', { params: { name: target }, body: { Redeploy: true } })}
         >
           <p>This also undoes a rollback, and changes by hand.</p>
         </ui.ActionDialog>
@@ -87,7 +84,7 @@ export function Repository({ stack }: { readonly stack: string }) {
           confirm="Disconnect"
           command={['essaim', 'stack', 'update', '--disconnect', git.Stack]}
           loses="The stack keeps running. Its previews are removed with their data, and its credentials are deleted."
-          run={() => api.delete(gitPath(git.Stack))}
+          run={() => api.call('DELETE /stacks/{name}/git', { params: { name: git.Stack } })}
         />
       )}
     </>
@@ -158,7 +155,7 @@ export function ConnectDialog({ stack, git }: { readonly stack: string; readonly
   })
   const run = async (): Promise<void> => {
     const body = { URL: url.trim(), Files: parseWords(files), ...(token && { Token: token.trim() }) }
-    await api.post(gitPath(name), { body })
+    await api.call('POST /stacks/{name}/git', { params: { name }, body })
     if (stack === '') navigate(href('stacks', name, { tab: 'git' }))
   }
   const flags = [...toFlags('-c', ...parseWords(files)), ...toFlags('--git-token-file', token && '-')]
@@ -197,7 +194,12 @@ function PreviewsDialog({ git: { Stack, Previews } }: { readonly git: StackGit }
   const body = { Previews: { Pattern: pattern.trim(), Domain: domain.trim() } }
   const command = ['essaim', 'stack', 'update', '--previews', pattern, ...toFlags('--preview-domain', domain), Stack]
   return (
-    <ui.ActionDialog title="Previews" confirm="Save" command={command} run={() => api.post(gitPath(Stack), { body })}>
+    <ui.ActionDialog
+      title="Previews"
+      confirm="Save"
+      command={command}
+      run={() => api.call('POST /stacks/{name}/git', { params: { name: Stack }, body })}
+    >
       <ui.Field label="Branches" hint="Each gets a stack of its own. Previews that no longer match are removed.">
         <input {...bind('pattern')} />
       </ui.Field>

@@ -99,7 +99,7 @@ function createColumns(problems: readonly Problem[] | undefined): readonly Colum
 function StackList() {
   const services = useServices()
   const columns = createColumns(useStatus().data?.Problems)
-  const releases = useLive<readonly NewestRelease[]>('/stacks', { on: ['service'], everyMs: 3_000 }).data ?? []
+  const releases = useLive('GET /stacks', { on: ['service'], everyMs: 3_000 }).data ?? []
   const toRows = (all: readonly Service[]): readonly Row[] => {
     const byStack = Map.groupBy(all, serviceStackOf)
     const empty = releases.filter((each) => isUnfinished(each) && !byStack.has(each.Stack))

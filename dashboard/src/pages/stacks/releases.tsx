@@ -7,7 +7,7 @@ import { useMay } from '../../data/user.ts'
 import * as ui from '../../ui/index.ts'
 import { Changes } from './changes.tsx'
 import { Comparison } from './comparison.tsx'
-import { releasePath, useBuildLog, useReleases } from './data.ts'
+import { useBuildLog, useReleases } from './data.ts'
 import { ReviewDialog } from './review.tsx'
 
 const STATES: Readonly<Record<Release['State'], ui.Description>> = {
@@ -197,7 +197,11 @@ function Dialogs({ stack, running }: { readonly stack: string; readonly running:
         title={`Cancel release ${running.Number}`}
         command={['essaim', 'stack', 'cancel', stack]}
         confirm="Cancel the release"
-        run={() => api.post(`${releasePath(running)}/cancel`)}
+        run={() =>
+          api.call('POST /stacks/{name}/releases/{number}/cancel', {
+            params: { name: running.Stack, number: running.Number },
+          })
+        }
       >
         <p>The services that it has changed go back. Migrations that have run stay.</p>
       </ui.ActionDialog>

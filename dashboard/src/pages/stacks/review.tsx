@@ -1,17 +1,11 @@
 /** The dialog that shows the plan of a deployment or a rollback, and then starts exactly that plan. */
 import { useEffect, useState } from 'preact/hooks'
-import type {
-  Release,
-  ReleasePlan,
-  ReleaseRequest,
-  RollbackRequest,
-} from '../../../../src/shared/api-types/releases.ts'
+import type { ReleasePlan, ReleaseRequest, RollbackRequest } from '../../../../src/shared/api-types/releases.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
 import { ActionDialog, formatList, formatSentence, Loaded, Notice } from '../../ui/index.ts'
 import { Changes } from './changes.tsx'
-import { stackPath } from './data.ts'
 
 export interface Proposal {
   readonly request: ReleaseRequest | RollbackRequest
@@ -39,7 +33,7 @@ export function ReviewDialog({ stack, propose, onStarted, ...dialog }: ReviewPro
   const review = async (): Promise<void> => {
     try {
       const proposal = await propose()
-      const plan = await api.post<ReleasePlan>(`${stackPath(stack)}/plan`, { body: proposal.request })
+      const plan = await api.call('POST /stacks/{name}/plan', { params: { name: stack }, body: proposal.request })
       setLive({ data: { ...proposal, plan } })
     } catch (error) {
       setLive({ error: error as Error })
@@ -48,10 +42,12 @@ export function ReviewDialog({ stack, propose, onStarted, ...dialog }: ReviewPro
   useEffect(() => void review(), [])
   const start = async (): Promise<string> => {
     const body = { ...live.data?.request, PlanDigest: live.data?.plan.Digest, Confirmed: confirmed }
-    const started = await api.post<Release>(`${stackPath(stack)}/releases`, { body }).catch(async (error: unknown) => {
-      if (error instanceof ApiError && error.status === CONFLICT) await review()
-      throw error
-    })
+    const started = await api
+      .call('POST /stacks/{name}/releases', { params: { name: stack }, body })
+      .catch(async (error: unknown) => {
+        if (error instanceof ApiError && error.status === CONFLICT) await review()
+        throw error
+      })
     onStarted?.()
     navigate(href('stacks', stack, { tab: 'releases' }))
     return `Release ${started.Number} of ${stack} has started. It continues if you close this page.`

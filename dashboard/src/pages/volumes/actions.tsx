@@ -1,6 +1,6 @@
 /** The dialogs that move, back up and restore a volume. */
 import { useState } from 'preact/hooks'
-import type { BackupOutcome, BackupSubject, RestoredVolume } from '../../../../src/shared/api-types/backups.ts'
+import type { BackupSubject } from '../../../../src/shared/api-types/backups.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
@@ -13,8 +13,6 @@ interface Props {
   readonly volume: SwarmVolume
 }
 
-const movePathOf = ({ ID }: SwarmVolume): string => `/swarm/volumes/${encodeURIComponent(ID)}/move`
-
 export function MoveDialog({ volume }: Props) {
   const targets = (useNodes().data ?? [])
     .filter((node) => node.ID !== volume.NodeID && describeNode(node).tone === 'ok')
@@ -23,7 +21,7 @@ export function MoveDialog({ volume }: Props) {
   const target = targets.find(({ ID }) => ID === chosen) ?? targets[0]
   const node = target ? nodeNameOf(target) : 'NODE'
   const run = async (): Promise<string> => {
-    await api.post(movePathOf(volume), { query: { node: target?.ID } })
+    await api.call('POST /swarm/volumes/{id}/move', { params: { id: volume.ID }, query: { node: target?.ID ?? '' } })
     return `${volume.Name} is moving to ${node}.`
   }
   const command = ['essaim', 'volume', 'move', `${volume.Name}@${volume.Node}`, node]
@@ -50,7 +48,7 @@ export function CancelDialog({ volume }: Props) {
       title={`Stop the change of ${volume.Name}`}
       command={['essaim', 'volume', 'move', '--cancel', `${volume.Name}@${volume.Node}`]}
       confirm="Stop it"
-      run={() => api.delete(movePathOf(volume))}
+      run={() => api.call('DELETE /swarm/volumes/{id}/move', { params: { id: volume.ID } })}
     >
       <p>The volume stays on {volume.Node}, with its present data.</p>
     </ActionDialog>
@@ -59,7 +57,7 @@ export function CancelDialog({ volume }: Props) {
 
 export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
   const run = async (): Promise<string> =>
-    formatBackupResult({ Name, Node }, await api.post<BackupOutcome[]>('/backups/save', { query: { volume: ID } }))
+    formatBackupResult({ Name, Node }, await api.call('POST /backups/save', { query: { volume: [ID] } }))
   return (
     <ActionDialog
       title={`Back up ${Name}`}
@@ -74,7 +72,7 @@ export function BackupDialog({ volume: { ID, Name, Node } }: Props) {
 
 export function TestDialog({ subject: { VolumeID, Name, Node } }: { readonly subject: BackupSubject }) {
   const run = async (): Promise<string> => {
-    const outcomes = await api.post<BackupOutcome[]>('/backups/test', { query: { volume: VolumeID } })
+    const outcomes = await api.call('POST /backups/test', { query: { volume: [VolumeID] } })
     const failed = outcomes.find(({ Error }) => Error !== '')
     if (failed) throw new Error(`${failed.Name}: ${failed.Error}`)
     return `The backup of ${Name} has passed its test.`
@@ -98,7 +96,7 @@ export function TestDialog({ subject: { VolumeID, Name, Node } }: { readonly sub
 export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) {
   const { VolumeID, Name, Node, Backups } = subject
   const isRemoved = subject.State === 'removed'
-  const volumes = useLive<readonly SwarmVolume[]>('/swarm/volumes').data
+  const volumes = useLive('GET /swarm/volumes').data
   // A removed volume is restored into the one that has taken its place.
   const replaced = volumes?.find((each) => (isRemoved ? each.Name === Name : each.ID === VolumeID))
   const owner = useNodes().data?.find((node) => node.ID === replaced?.NodeID)
@@ -108,7 +106,7 @@ export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) 
   const { ID, Time = '' } = Backups.find((backup) => backup.ID === target) ?? Backups.at(-1) ?? {}
   const run = async (): Promise<string> => {
     const body = { Volumes: [VolumeID], At: Time, As }
-    const [restored] = await api.post<RestoredVolume[]>('/backups/restore', { body })
+    const [restored] = await api.call('POST /backups/restore', { body })
     // The restored volume has another id than the removed one.
     if (isRemoved) navigate(href('volumes'))
     const kept = restored?.KeptAs ? ` The replaced data is in the volume ${restored.KeptAs}.` : ''

@@ -10,7 +10,7 @@ const EVERY_MS = 3_000
 
 /** Gives up early, because an old lag must not look like the present one. */
 const askLeader = (): Promise<readonly SwarmVolume[]> =>
-  api.get<SwarmVolume[]>('/swarm/volumes', { fromLeader: true, signal: AbortSignal.timeout(EVERY_MS) }).catch(() => [])
+  api.call('GET /swarm/volumes', { fromLeader: true, signal: AbortSignal.timeout(EVERY_MS) }).catch(() => [])
 
 /** Only the leader knows the lags, and the page must also work without one. So they have their own request. */
 function useCopies({ ID, NodeID, Replication }: SwarmVolume): readonly Copy[] {

@@ -1,5 +1,5 @@
 /** The volumes. The page answers: is my data safe? */
-import type { BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { BackupSubject } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import type { PageProps } from '../../app/pages.ts'
@@ -30,8 +30,8 @@ const DATA_PROBLEMS: readonly Problem['Kind'][] = ['backup', 'no-backup', 'volum
 
 /** `name` is the id of a volume, or its name. Several nodes may have a volume of one name: then they are listed. */
 export function VolumesPage({ name }: PageProps) {
-  const live = useLive<readonly SwarmVolume[]>('/swarm/volumes', { everyMs: EVERY_MS })
-  const backups = useLive<BackupStatus>(useMay('deployer') ? '/backups' : undefined).data
+  const live = useLive('GET /swarm/volumes', { everyMs: EVERY_MS })
+  const backups = useLive(useMay('deployer') ? 'GET /backups' : undefined).data
   const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
   const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
   const removed = backups?.Items.filter(({ State: state, Backups }) => state === 'removed' && Backups.length > 0) ?? []

@@ -305,7 +305,7 @@ export const RELEASE_ROUTES = {
     role: 'deployer',
     long: true,
     params: z.object({ tree: TREE }),
-    upload: 'application/octet-stream',
+    upload: 'application/zstd',
     reply: MissingFiles,
   },
 } satisfies RouteTable
