@@ -849,7 +849,36 @@ export interface Service {
     | number
     | undefined;
   /** New tasks get `ready_ports`. A release sets this, so the services of Docker's client start as in Swarm. */
-  readonly awaitsPorts?: boolean | undefined;
+  readonly awaitsPorts?:
+    | boolean
+    | undefined;
+  /** Where its nodes have found its data. It is absent in older services, as a list could not be. */
+  readonly data?: Service_Data | undefined;
+}
+
+export interface Service_Data {
+  readonly places: readonly DataPlace[];
+}
+
+/** A database or a writable host folder that a slot has used. See docs/design/data-guards.md. */
+export interface DataPlace {
+  readonly slot: number;
+  readonly nodeId: string;
+  /** The name of a volume, or the path of a host folder. */
+  readonly source: string;
+  /** "" unless the source is a volume that the cluster manages. */
+  readonly volumeId: string;
+  /** The user has allowed the slot to start without this data. */
+  readonly mayLeave: boolean;
+  /** The kind of database. With "", the place is a host folder, and has none of the fields below. */
+  readonly kind: string;
+  /** The database's folder within the source ("" for the top), and in the container. */
+  readonly folder: string;
+  readonly path: string;
+  /** The command, a variable or the image names that path. Otherwise only the files have shown it. */
+  readonly isDeclared: boolean;
+  /** The major version of PostgreSQL's files. */
+  readonly version: string;
 }
 
 /** The last versions of a service (src/manager/service-versions.ts). */
@@ -924,6 +953,10 @@ export interface ReleaseStep {
   readonly lostDependency?:
     | boolean
     | undefined;
+  /** Only for UPDATE: the operation that upgrades its database. Once the step has started, that has committed. */
+  readonly upgradeId?:
+    | string
+    | undefined;
   /** Only for COPY: the stack that has the data, and the volumes that the step has created. */
   readonly dataFrom: string;
   readonly volumeIds: readonly string[];
@@ -996,6 +1029,12 @@ export interface ReleaseService {
   readonly isLeftover: boolean;
   /** The same as `has_order`, for `rollback_config`. */
   readonly hasRollbackOrder: boolean;
+  /** The user has allowed it to start without its data. */
+  readonly leavesData?:
+    | boolean
+    | undefined;
+  /** The volume whose database is upgraded before the service is written. */
+  readonly upgradedVolumeId?: string | undefined;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -1302,7 +1341,11 @@ export interface Task {
    * of earlier versions, which do not wait.
    */
   readonly sharesDatabase?: boolean | undefined;
-  readonly readyPorts?: ReadyPorts | undefined;
+  readonly readyPorts?:
+    | ReadyPorts
+    | undefined;
+  /** The database that its slot has had. Written when it is assigned. Its node rejects a server that would not find one. */
+  readonly earlierDatabase?: DataPlace | undefined;
 }
 
 /** A task without a health check stays STARTING until one of these TCP ports of its container accepts connections. */
@@ -1535,6 +1578,10 @@ export interface Volume {
   readonly namedFor?:
     | Volume_NodeName
     | undefined;
+  /** The database that a task has last had in it. A service that is removed and created again inherits this. */
+  readonly database?:
+    | DataPlace
+    | undefined;
   /** Absent until a service has used the volume. */
   readonly origin?: DataOrigin | undefined;
   readonly pointOrder?: PointOrder | undefined;
@@ -1585,6 +1632,7 @@ export interface VolumeOperation {
     | { readonly $case: "convert"; readonly value: VolumeOperation_Convert }
     | { readonly $case: "takeover"; readonly value: Takeover }
     | { readonly $case: "copy"; readonly value: VolumeOperation_Copy }
+    | { readonly $case: "upgrade"; readonly value: VolumeOperation_Upgrade }
     | { readonly $case: "point"; readonly value: RestorePoint }
     | undefined;
 }
@@ -1598,6 +1646,14 @@ export interface VolumeOperation_Copy {
   /** The number of volumes in the operation. They are copied at one point in time. */
   readonly volumes: number;
   readonly maxPauseMs: number;
+}
+
+/** Takes the files of PostgreSQL to the version of the image that a release gives to the service. The release commits it. */
+export interface VolumeOperation_Upgrade {
+  readonly releaseId: string;
+  readonly serviceName: string;
+  /** The node has found that the files have that version already. */
+  readonly isNeedless: boolean;
 }
 
 export interface VolumeOperation_Convert {
@@ -6842,6 +6898,7 @@ function createBaseService(): Service {
     keepsSharing: undefined,
     startFirstVersion: undefined,
     awaitsPorts: undefined,
+    data: undefined,
   };
 }
 
@@ -6894,6 +6951,9 @@ export const Service = {
     }
     if (message.awaitsPorts !== undefined) {
       writer.uint32(320).bool(message.awaitsPorts);
+    }
+    if (message.data !== undefined) {
+      Service_Data.encode(message.data, writer.uint32(642).fork()).ldelim();
     }
     return writer;
   },
@@ -7017,6 +7077,13 @@ export const Service = {
 
           message.awaitsPorts = reader.bool();
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.data = Service_Data.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7063,6 +7130,209 @@ export const Service = {
     message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
+    message.data = (object.data !== undefined && object.data !== null)
+      ? Service_Data.fromPartial(object.data)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseService_Data(): Service_Data {
+  return { places: [] };
+}
+
+export const Service_Data = {
+  encode(message: Service_Data, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.places) {
+      DataPlace.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Service_Data {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseService_Data() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.places.push(DataPlace.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Service_Data>): Service_Data {
+    return Service_Data.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Service_Data>): Service_Data {
+    const message = createBaseService_Data() as any;
+    message.places = object.places?.map((e) => DataPlace.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseDataPlace(): DataPlace {
+  return {
+    slot: 0,
+    nodeId: "",
+    source: "",
+    volumeId: "",
+    mayLeave: false,
+    kind: "",
+    folder: "",
+    path: "",
+    isDeclared: false,
+    version: "",
+  };
+}
+
+export const DataPlace = {
+  encode(message: DataPlace, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.slot !== 0) {
+      writer.uint32(8).int64(message.slot);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(18).string(message.nodeId);
+    }
+    if (message.source !== "") {
+      writer.uint32(26).string(message.source);
+    }
+    if (message.volumeId !== "") {
+      writer.uint32(34).string(message.volumeId);
+    }
+    if (message.mayLeave !== false) {
+      writer.uint32(40).bool(message.mayLeave);
+    }
+    if (message.kind !== "") {
+      writer.uint32(50).string(message.kind);
+    }
+    if (message.folder !== "") {
+      writer.uint32(58).string(message.folder);
+    }
+    if (message.path !== "") {
+      writer.uint32(66).string(message.path);
+    }
+    if (message.isDeclared !== false) {
+      writer.uint32(72).bool(message.isDeclared);
+    }
+    if (message.version !== "") {
+      writer.uint32(82).string(message.version);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): DataPlace {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDataPlace() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.slot = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.source = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.volumeId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.mayLeave = reader.bool();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.folder = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.path = reader.string();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.isDeclared = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.version = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<DataPlace>): DataPlace {
+    return DataPlace.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DataPlace>): DataPlace {
+    const message = createBaseDataPlace() as any;
+    message.slot = object.slot ?? 0;
+    message.nodeId = object.nodeId ?? "";
+    message.source = object.source ?? "";
+    message.volumeId = object.volumeId ?? "";
+    message.mayLeave = object.mayLeave ?? false;
+    message.kind = object.kind ?? "";
+    message.folder = object.folder ?? "";
+    message.path = object.path ?? "";
+    message.isDeclared = object.isDeclared ?? false;
+    message.version = object.version ?? "";
     return message;
   },
 };
@@ -7522,6 +7792,7 @@ function createBaseReleaseStep(): ReleaseStep {
     needs: [],
     watched: false,
     lostDependency: undefined,
+    upgradeId: undefined,
     dataFrom: "",
     volumeIds: [],
   };
@@ -7552,6 +7823,9 @@ export const ReleaseStep = {
     }
     if (message.lostDependency !== undefined) {
       writer.uint32(480).bool(message.lostDependency);
+    }
+    if (message.upgradeId !== undefined) {
+      writer.uint32(642).string(message.upgradeId);
     }
     if (message.dataFrom !== "") {
       writer.uint32(162).string(message.dataFrom);
@@ -7625,6 +7899,13 @@ export const ReleaseStep = {
 
           message.lostDependency = reader.bool();
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.upgradeId = reader.string();
+          continue;
         case 20:
           if (tag !== 162) {
             break;
@@ -7661,6 +7942,7 @@ export const ReleaseStep = {
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.watched = object.watched ?? false;
     message.lostDependency = object.lostDependency ?? undefined;
+    message.upgradeId = object.upgradeId ?? undefined;
     message.dataFrom = object.dataFrom ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     return message;
@@ -8071,6 +8353,8 @@ function createBaseReleaseService(): ReleaseService {
     awaitedPorts: false,
     isLeftover: false,
     hasRollbackOrder: false,
+    leavesData: undefined,
+    upgradedVolumeId: undefined,
   };
 }
 
@@ -8108,6 +8392,12 @@ export const ReleaseService = {
     }
     if (message.hasRollbackOrder !== false) {
       writer.uint32(88).bool(message.hasRollbackOrder);
+    }
+    if (message.leavesData !== undefined) {
+      writer.uint32(640).bool(message.leavesData);
+    }
+    if (message.upgradedVolumeId !== undefined) {
+      writer.uint32(650).string(message.upgradedVolumeId);
     }
     return writer;
   },
@@ -8196,6 +8486,20 @@ export const ReleaseService = {
 
           message.hasRollbackOrder = reader.bool();
           continue;
+        case 80:
+          if (tag !== 640) {
+            break;
+          }
+
+          message.leavesData = reader.bool();
+          continue;
+        case 81:
+          if (tag !== 650) {
+            break;
+          }
+
+          message.upgradedVolumeId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8225,6 +8529,8 @@ export const ReleaseService = {
     message.awaitedPorts = object.awaitedPorts ?? false;
     message.isLeftover = object.isLeftover ?? false;
     message.hasRollbackOrder = object.hasRollbackOrder ?? false;
+    message.leavesData = object.leavesData ?? undefined;
+    message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     return message;
   },
 };
@@ -10505,6 +10811,7 @@ function createBaseTask(): Task {
     lostNodes: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
+    earlierDatabase: undefined,
   };
 }
 
@@ -10587,6 +10894,9 @@ export const Task = {
     }
     if (message.readyPorts !== undefined) {
       ReadyPorts.encode(message.readyPorts, writer.uint32(322).fork()).ldelim();
+    }
+    if (message.earlierDatabase !== undefined) {
+      DataPlace.encode(message.earlierDatabase, writer.uint32(642).fork()).ldelim();
     }
     return writer;
   },
@@ -10780,6 +11090,13 @@ export const Task = {
 
           message.readyPorts = ReadyPorts.decode(reader, reader.uint32());
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.earlierDatabase = DataPlace.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -10832,6 +11149,9 @@ export const Task = {
     message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)
+      : undefined;
+    message.earlierDatabase = (object.earlierDatabase !== undefined && object.earlierDatabase !== null)
+      ? DataPlace.fromPartial(object.earlierDatabase)
       : undefined;
     return message;
   },
@@ -12413,6 +12733,7 @@ function createBaseVolume(): Volume {
     setBack: false,
     replication: undefined,
     namedFor: undefined,
+    database: undefined,
     origin: undefined,
     pointOrder: undefined,
   };
@@ -12488,6 +12809,9 @@ export const Volume = {
     }
     if (message.namedFor !== undefined) {
       Volume_NodeName.encode(message.namedFor, writer.uint32(402).fork()).ldelim();
+    }
+    if (message.database !== undefined) {
+      DataPlace.encode(message.database, writer.uint32(642).fork()).ldelim();
     }
     if (message.origin !== undefined) {
       DataOrigin.encode(message.origin, writer.uint32(482).fork()).ldelim();
@@ -12669,6 +12993,13 @@ export const Volume = {
 
           message.namedFor = Volume_NodeName.decode(reader, reader.uint32());
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.database = DataPlace.decode(reader, reader.uint32());
+          continue;
         case 60:
           if (tag !== 482) {
             break;
@@ -12732,6 +13063,9 @@ export const Volume = {
       : undefined;
     message.namedFor = (object.namedFor !== undefined && object.namedFor !== null)
       ? Volume_NodeName.fromPartial(object.namedFor)
+      : undefined;
+    message.database = (object.database !== undefined && object.database !== null)
+      ? DataPlace.fromPartial(object.database)
       : undefined;
     message.origin = (object.origin !== undefined && object.origin !== null)
       ? DataOrigin.fromPartial(object.origin)
@@ -12998,6 +13332,9 @@ export const VolumeOperation = {
       case "copy":
         VolumeOperation_Copy.encode(message.kind.value, writer.uint32(114).fork()).ldelim();
         break;
+      case "upgrade":
+        VolumeOperation_Upgrade.encode(message.kind.value, writer.uint32(642).fork()).ldelim();
+        break;
       case "point":
         RestorePoint.encode(message.kind.value, writer.uint32(122).fork()).ldelim();
         break;
@@ -13117,6 +13454,13 @@ export const VolumeOperation = {
 
           message.kind = { $case: "copy", value: VolumeOperation_Copy.decode(reader, reader.uint32()) };
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.kind = { $case: "upgrade", value: VolumeOperation_Upgrade.decode(reader, reader.uint32()) };
+          continue;
         case 15:
           if (tag !== 122) {
             break;
@@ -13164,6 +13508,9 @@ export const VolumeOperation = {
     }
     if (object.kind?.$case === "copy" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "copy", value: VolumeOperation_Copy.fromPartial(object.kind.value) };
+    }
+    if (object.kind?.$case === "upgrade" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "upgrade", value: VolumeOperation_Upgrade.fromPartial(object.kind.value) };
     }
     if (object.kind?.$case === "point" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "point", value: RestorePoint.fromPartial(object.kind.value) };
@@ -13257,6 +13604,73 @@ export const VolumeOperation_Copy = {
     message.generation = object.generation ?? 0;
     message.volumes = object.volumes ?? 0;
     message.maxPauseMs = object.maxPauseMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseVolumeOperation_Upgrade(): VolumeOperation_Upgrade {
+  return { releaseId: "", serviceName: "", isNeedless: false };
+}
+
+export const VolumeOperation_Upgrade = {
+  encode(message: VolumeOperation_Upgrade, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.releaseId !== "") {
+      writer.uint32(10).string(message.releaseId);
+    }
+    if (message.serviceName !== "") {
+      writer.uint32(18).string(message.serviceName);
+    }
+    if (message.isNeedless !== false) {
+      writer.uint32(24).bool(message.isNeedless);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeOperation_Upgrade {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeOperation_Upgrade() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.releaseId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.serviceName = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.isNeedless = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeOperation_Upgrade>): VolumeOperation_Upgrade {
+    return VolumeOperation_Upgrade.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeOperation_Upgrade>): VolumeOperation_Upgrade {
+    const message = createBaseVolumeOperation_Upgrade() as any;
+    message.releaseId = object.releaseId ?? "";
+    message.serviceName = object.serviceName ?? "";
+    message.isNeedless = object.isNeedless ?? false;
     return message;
   },
 };

@@ -35,7 +35,17 @@ export interface ReleaseRequest {
   /** From essaimd, which has looked up the images. */
   readonly warnings: readonly string[];
   /** For a release from git. It is recorded in the transaction that stores the release, so no commit is deployed twice. */
-  readonly git?: GitCommit | undefined;
+  readonly git?:
+    | GitCommit
+    | undefined;
+  /** From essaimd, which has asked the nodes. */
+  readonly emptyData: readonly EmptyData[];
+}
+
+/** Volumes and host folders in which a node has no files. */
+export interface EmptyData {
+  readonly nodeId: string;
+  readonly sources: readonly string[];
 }
 
 export interface GitCommit {
@@ -98,6 +108,7 @@ function createBaseReleaseRequest(): ReleaseRequest {
     timeoutMs: 0,
     warnings: [],
     git: undefined,
+    emptyData: [],
   };
 }
 
@@ -131,6 +142,9 @@ export const ReleaseRequest = {
     }
     if (message.git !== undefined) {
       GitCommit.encode(message.git, writer.uint32(162).fork()).ldelim();
+    }
+    for (const v of message.emptyData) {
+      EmptyData.encode(v!, writer.uint32(642).fork()).ldelim();
     }
     return writer;
   },
@@ -205,6 +219,13 @@ export const ReleaseRequest = {
 
           message.git = GitCommit.decode(reader, reader.uint32());
           continue;
+        case 80:
+          if (tag !== 642) {
+            break;
+          }
+
+          message.emptyData.push(EmptyData.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -232,6 +253,63 @@ export const ReleaseRequest = {
     message.timeoutMs = object.timeoutMs ?? 0;
     message.warnings = object.warnings?.map((e) => e) || [];
     message.git = (object.git !== undefined && object.git !== null) ? GitCommit.fromPartial(object.git) : undefined;
+    message.emptyData = object.emptyData?.map((e) => EmptyData.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseEmptyData(): EmptyData {
+  return { nodeId: "", sources: [] };
+}
+
+export const EmptyData = {
+  encode(message: EmptyData, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    for (const v of message.sources) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): EmptyData {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEmptyData() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.sources.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<EmptyData>): EmptyData {
+    return EmptyData.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<EmptyData>): EmptyData {
+    const message = createBaseEmptyData() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.sources = object.sources?.map((e) => e) || [];
     return message;
   },
 };

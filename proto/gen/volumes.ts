@@ -18,12 +18,29 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import _m0 from "protobufjs/minimal.js";
+import { DumpReader } from "./backup.ts";
 import { Empty } from "./control.ts";
-import { Driver, OperationPhase, PointGoal, PointResult } from "./objects.ts";
+import { DataPlace, Driver, OperationPhase, PointGoal, PointResult } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
 /** How nodes tell the leader about their volumes. In the other direction, the Volume objects are assignments. */
+
+export interface PlaceReport {
+  readonly taskId: string;
+  /** The leader adds the slot and the ids. */
+  readonly places: readonly DataPlace[];
+}
+
+export interface UpgradedVolume {
+  readonly volumeId: string;
+}
+
+/** The service before and after the release. */
+export interface UpgradePlan {
+  readonly from: DumpReader | undefined;
+  readonly to: DumpReader | undefined;
+}
 
 export interface VolumeReport {
   readonly found: readonly FoundVolume[];
@@ -83,6 +100,165 @@ export interface PointReport {
   readonly goal: PointGoal;
   readonly result: PointResult | undefined;
 }
+
+function createBasePlaceReport(): PlaceReport {
+  return { taskId: "", places: [] };
+}
+
+export const PlaceReport = {
+  encode(message: PlaceReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    for (const v of message.places) {
+      DataPlace.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): PlaceReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBasePlaceReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.places.push(DataPlace.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<PlaceReport>): PlaceReport {
+    return PlaceReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PlaceReport>): PlaceReport {
+    const message = createBasePlaceReport() as any;
+    message.taskId = object.taskId ?? "";
+    message.places = object.places?.map((e) => DataPlace.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseUpgradedVolume(): UpgradedVolume {
+  return { volumeId: "" };
+}
+
+export const UpgradedVolume = {
+  encode(message: UpgradedVolume, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.volumeId !== "") {
+      writer.uint32(10).string(message.volumeId);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpgradedVolume {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpgradedVolume() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.volumeId = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpgradedVolume>): UpgradedVolume {
+    return UpgradedVolume.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpgradedVolume>): UpgradedVolume {
+    const message = createBaseUpgradedVolume() as any;
+    message.volumeId = object.volumeId ?? "";
+    return message;
+  },
+};
+
+function createBaseUpgradePlan(): UpgradePlan {
+  return { from: undefined, to: undefined };
+}
+
+export const UpgradePlan = {
+  encode(message: UpgradePlan, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.from !== undefined) {
+      DumpReader.encode(message.from, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.to !== undefined) {
+      DumpReader.encode(message.to, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpgradePlan {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpgradePlan() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.from = DumpReader.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.to = DumpReader.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpgradePlan>): UpgradePlan {
+    return UpgradePlan.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpgradePlan>): UpgradePlan {
+    const message = createBaseUpgradePlan() as any;
+    message.from = (object.from !== undefined && object.from !== null)
+      ? DumpReader.fromPartial(object.from)
+      : undefined;
+    message.to = (object.to !== undefined && object.to !== null) ? DumpReader.fromPartial(object.to) : undefined;
+    return message;
+  },
+};
 
 function createBaseVolumeReport(): VolumeReport {
   return { found: [], absent: [], operations: [], storeIndex: 0, points: [] };
@@ -643,11 +819,45 @@ export const VolumesService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  /** Says where a running task of the caller has its data. */
+  reportPlaces: {
+    path: "/essaim.v1.Volumes/ReportPlaces",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: PlaceReport) => Buffer.from(PlaceReport.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => PlaceReport.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  /** These two are for the working node of a database's upgrade. */
+  getUpgrade: {
+    path: "/essaim.v1.Volumes/GetUpgrade",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpgradedVolume) => Buffer.from(UpgradedVolume.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpgradedVolume.decode(value),
+    responseSerialize: (value: UpgradePlan) => Buffer.from(UpgradePlan.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => UpgradePlan.decode(value),
+  },
+  skipUpgrade: {
+    path: "/essaim.v1.Volumes/SkipUpgrade",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpgradedVolume) => Buffer.from(UpgradedVolume.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpgradedVolume.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
 } as const;
 
 export interface VolumesServer extends UntypedServiceImplementation {
   /** A node repeats its report until its assignments agree with its disk. So a report may be lost, late or doubled. */
   report: handleUnaryCall<VolumeReport, Empty>;
+  /** Says where a running task of the caller has its data. */
+  reportPlaces: handleUnaryCall<PlaceReport, Empty>;
+  /** These two are for the working node of a database's upgrade. */
+  getUpgrade: handleUnaryCall<UpgradedVolume, UpgradePlan>;
+  skipUpgrade: handleUnaryCall<UpgradedVolume, Empty>;
 }
 
 export interface VolumesClient extends Client {
@@ -660,6 +870,50 @@ export interface VolumesClient extends Client {
   ): ClientUnaryCall;
   report(
     request: VolumeReport,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** Says where a running task of the caller has its data. */
+  reportPlaces(request: PlaceReport, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  reportPlaces(
+    request: PlaceReport,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportPlaces(
+    request: PlaceReport,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** These two are for the working node of a database's upgrade. */
+  getUpgrade(
+    request: UpgradedVolume,
+    callback: (error: ServiceError | null, response: UpgradePlan) => void,
+  ): ClientUnaryCall;
+  getUpgrade(
+    request: UpgradedVolume,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: UpgradePlan) => void,
+  ): ClientUnaryCall;
+  getUpgrade(
+    request: UpgradedVolume,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: UpgradePlan) => void,
+  ): ClientUnaryCall;
+  skipUpgrade(
+    request: UpgradedVolume,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  skipUpgrade(
+    request: UpgradedVolume,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  skipUpgrade(
+    request: UpgradedVolume,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

@@ -19,6 +19,7 @@ import { createApi } from './serve-api/server.ts'
 import { createStatusPart } from './status/index.ts'
 import { createBackupPart } from './wiring/backups.ts'
 import * as cluster from './wiring/cluster.ts'
+import { createDatabaseUpgrades } from './wiring/databases.ts'
 import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
@@ -173,6 +174,11 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     replicationFeature(replicator, parts.standby),
     createVolumeMoves(basics, parts),
     createDataAnswers(basics, parts),
+    createDatabaseUpgrades(basics, {
+      ...parts,
+      disk: volumes.cluster,
+      makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
+    }),
     status,
     createMachinesPart(basics, parts),
     { workerFeature: taskLogs },

@@ -97,6 +97,29 @@ export interface AttachedStreams {
   close(): void
 }
 
+/** A database in a named volume or a host folder. `DataPlace` in proto/objects.proto describes the fields. */
+export interface FoundDatabase {
+  readonly source: string
+  readonly folder: string
+  readonly path: string
+  readonly isDeclared: boolean
+  readonly version: string
+}
+
+export interface ContainerData {
+  /** The folders on this machine's own disks that it may write to. */
+  readonly hostFolders: readonly string[]
+  /** Absent unless its command starts a known database server. */
+  readonly server?: {
+    readonly kind: string
+    /** Where the server looks for its files, as far as the command, the variables and the image tell. */
+    readonly paths: readonly string[]
+    /** A tmpfs is mounted there. */
+    readonly isInMemory: boolean
+    readonly databases: readonly FoundDatabase[]
+  }
+}
+
 /** Options that only the worker's executor uses. */
 export interface TaskExtras {
   readonly taskId: string
@@ -272,6 +295,8 @@ export interface ContainerFiles {
   statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
   /** Looks for files that the container has written to an anonymous volume above one of its mounts, and for a database that misses its mount. */
   findStrayData(reference: string): Promise<StrayData | undefined>
+  /** Returns where the container keeps its data, or would if it started. Mounts its volumes for a moment. */
+  findData(reference: string): Promise<ContainerData>
   putArchive(
     reference: string,
     path: string,

@@ -12,7 +12,16 @@ import { join } from 'node:path'
 import { runCommand, type TestHost } from '../kit/cluster.ts'
 
 export type AppImage =
-  'postgres' | 'mariadb' | 'wordpress' | 'etcd' | 'redis' | 'prometheus' | 'node-exporter' | 'sshd' | 'postgres-tools'
+  | 'postgres'
+  | 'postgres-next'
+  | 'mariadb'
+  | 'wordpress'
+  | 'etcd'
+  | 'redis'
+  | 'prometheus'
+  | 'node-exporter'
+  | 'sshd'
+  | 'postgres-tools'
 
 /** Includes the wait for the builds of other tests. */
 const BUILD_TIMEOUT_MS = 600_000

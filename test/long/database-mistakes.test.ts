@@ -119,20 +119,23 @@ function deploy(client: string, { name = 'db', volume = 'data', env = {} }): str
   return `${client} stack deploy --resolve-image never --prune -c ${path} shop`
 }
 
-scenario('essaim asks before an edit starts a database without its data, and docker warns', async () => {
-  await shell(m1, deploy('essaim', {}))
-  await query('shop_db', 'create table if not exists kept as select 8 as n')
-  const env = { PGDATA: `${DATA}/pgdata` }
-  for (const edit of [{ env }, { volume: 'pg' }, { name: 'pg', volume: 'pg' }])
-    assert.match(await failure(m1, deploy('essaim', edit)), /would start without its data in shop_data/)
-  assert.match(
-    await shell(m1, deploy('docker', { volume: 'pg' })),
-    /shop_db: the database starts without its data in shop_data/,
-  )
-  await query('shop_db', 'select 1 / (to_regclass($$kept$$) is null)::int')
-  await m1.docker('service', 'rollback', '--detach', 'shop_db')
-  assert.equal(await query('shop_db', 'table kept'), '8')
-})
+scenario(
+  'essaim asks before an edit starts a database without its data, and the node rejects it for docker',
+  async () => {
+    await shell(m1, deploy('essaim', {}))
+    await query('shop_db', 'create table if not exists kept as select 8 as n')
+    const env = { PGDATA: `${DATA}/pgdata` }
+    for (const edit of [{ env }, { volume: 'pg' }, { name: 'pg', volume: 'pg' }])
+      assert.match(await failure(m1, deploy('essaim', edit)), /would start without its data in shop_data/)
+    assert.match(
+      await shell(m1, deploy('docker', { volume: 'pg' })),
+      /shop_db: the database would start without its data in shop_data/,
+    )
+    await taskSays(m1, 'shop_db', /^database not found/)
+    await m1.docker('service', 'rollback', '--detach', 'shop_db')
+    assert.equal(await query('shop_db', 'table kept'), '8')
+  },
+)
 
 scenario('a release renames a database, and a rollback renames it back, with the rows of both', async () => {
   await shell(m1, deploy('essaim', { name: 'pg' }))

@@ -168,6 +168,8 @@ export class ReleaseScene {
   readonly checkers = new ClusterCheckers()
   readonly cluster: ClusterScene
   readonly starts: TaskStart[] = []
+  /** The host folders and volumes that are not empty. */
+  readonly withFiles = new Set<string>()
   /** Who makes the calls. */
   caller: Caller = { kind: 'local' }
 
@@ -267,12 +269,20 @@ export class ReleaseScene {
     return JSON.parse((await this.ask<ReleaseReply>(method, request)).json) as T
   }
 
+  /** Adds what essaimd would learn from the nodes. */
+  #withEmptyData(stack: StackSketch | ReleaseRequest): ReleaseRequest {
+    const mounts = [...this.view.list('service')].flatMap(({ spec }) => containerOf(spec)?.mounts ?? [])
+    const sources = mounts.map(({ source }) => source).filter((source) => !this.withFiles.has(source))
+    const emptyData = this.cluster.workers.map(({ nodeId }) => ({ nodeId, sources }))
+    return { ...('services' in stack ? toRequest(stack) : stack), emptyData }
+  }
+
   plan(stack: StackSketch | ReleaseRequest): Promise<ReleasePlan> {
-    return this.#json(ControlService.planRelease, 'services' in stack ? toRequest(stack) : stack)
+    return this.#json(ControlService.planRelease, this.#withEmptyData(stack))
   }
 
   begin(stack: StackSketch | ReleaseRequest): Promise<Release> {
-    return this.#json(ControlService.createRelease, 'services' in stack ? toRequest(stack) : stack)
+    return this.#json(ControlService.createRelease, this.#withEmptyData(stack))
   }
 
   get({ Stack: stack, Number: number }: Pick<Release, 'Stack' | 'Number'>): Promise<Release> {

@@ -17,6 +17,7 @@ import { badRelease, wantedStackFromJson } from '../convert/releases.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
+import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
@@ -130,7 +131,8 @@ export async function toReleaseRequest(
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
   if (sent.RollbackTo !== undefined) {
     const value = { number: sent.RollbackTo, olderDatabases: sent.OlderDatabases === true }
-    return { ...options, target: { $case: 'rollback', value }, warnings: [] }
+    const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
+    return { ...options, emptyData, target: { $case: 'rollback', value }, warnings: [] }
   }
   const wanted = wantedStackFromJson(stack, sent, ctx.version)
   for (const { name, spec } of wanted.services)
@@ -141,7 +143,8 @@ export async function toReleaseRequest(
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
   const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...wanted, services, networks }
-  return { ...options, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
+  const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
+  return { ...options, emptyData, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
 }
 
 /** Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy. */

@@ -18,7 +18,7 @@ import { registryAuthOf } from '../registry-auth.ts'
 import { announceWait } from '../waiting.ts'
 import { currentFolder } from './folder.ts'
 import { isRefusal, showRelease } from './follow.ts'
-import { COMPOSE_FILE, CONFIRM, WAIT_OPTIONS, stackParams } from './options.ts'
+import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 export const GIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--git <url>', help: 'Follow a branch of a repository, as URL#BRANCH, and deploy each push (Essaim only)' },
@@ -66,6 +66,7 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
     ExpireMs: parse('--preview-expire', text('previewExpire'), DURATION),
     MemoryBytes: parse('--preview-memory', text('previewMemory'), SIZE),
   })
+  const consents = readConsents(options)
   const logins = list('gitRegistry')?.map((domain) => [domain, readLogin(cli, domain)] as const)
   return given<StackGitUpdate>({
     URL: text('git'),
@@ -77,7 +78,7 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
     RegistryAuth: logins && Object.fromEntries(logins),
     AdminRights: options['gitAdmin'] as boolean | undefined,
     Previews: Object.keys(Previews).length > 0 ? Previews : undefined,
-    Confirmed: list('confirm'),
+    Confirmed: consents.length > 0 ? consents : undefined,
     RotateWebhook: options['rotateWebhook'] === true || undefined,
   })
 }
@@ -227,6 +228,7 @@ export const stackUpdate: CommandSpec = {
   options: [
     { ...COMPOSE_FILE, help: 'Path of a Compose file in the repository' },
     CONFIRM,
+    UPGRADE,
     ...GIT_OPTIONS,
     ...PREVIEW_OPTIONS,
     { flags: '--disconnect', help: 'Stop following the repository, and remove the previews; the stack keeps running' },

@@ -1,6 +1,7 @@
 /** What the commands of stacks share. */
+import { UPGRADE_DATABASE } from '../../shared/base/database-upgrades.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import type { OptionSpec } from '../command.ts'
+import type { OptionSpec, OptionValues } from '../command.ts'
 
 export const COMPOSE_FILE: OptionSpec = {
   flags: '-c, --compose-file <file>',
@@ -23,6 +24,17 @@ export const CONFIRM: OptionSpec = {
   flags: '--confirm <id>',
   list: true,
   help: 'Agree to a change that needs your consent (Essaim only)',
+}
+
+export const UPGRADE: OptionSpec = {
+  flags: '--upgrade-database',
+  help: "Take PostgreSQL's data to the major version of its new image; the database is down meanwhile (Essaim only)",
+}
+
+/** Returns the ids of what the user has agreed to with `CONFIRM` and `UPGRADE`. */
+export function readConsents(options: OptionValues): readonly string[] {
+  const ids = (options['confirm'] as string[] | undefined) ?? []
+  return options['upgradeDatabase'] === true ? [...ids, UPGRADE_DATABASE] : ids
 }
 
 export const WAIT_OPTIONS: readonly OptionSpec[] = [

@@ -9,7 +9,7 @@ import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines 
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
-import { COMPOSE_FILE, CONFIRM, WAIT_OPTIONS, stackParams } from './options.ts'
+import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
 
@@ -28,6 +28,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
     default: 'always',
     help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
   },
+  UPGRADE,
   { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
 ]
 
@@ -64,7 +65,8 @@ const diff: CommandSpec = {
   help: 'Show what "stack deploy" would change (Essaim only)',
   options: [...PROJECT_OPTIONS, { flags: '--exit-code', help: 'Exit with status 2 if something would change' }],
   async run(cli, [stack = ''], options) {
-    const plan = await showPlan(cli, stack, (await readProject(cli, stack, options, false)).request)
+    const { request } = await readProject(cli, stack, options, false)
+    const plan = await showPlan(cli, stack, { ...request, Confirmed: readConsents(options) })
     return options['exitCode'] === true && plan.Changes.length > 0 ? 2 : 0
   },
 }
@@ -180,8 +182,9 @@ interface Submission {
 async function release(cli: Cli, { stack, request, upload }: Submission, options: OptionValues): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
-  const plan = await makePlan(cli, stack, { ...request, ...limit })
-  const answers = await answerQuestions(cli, plan, (options['confirm'] as string[] | undefined) ?? [])
+  const Confirmed = readConsents(options)
+  const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed })
+  const answers = await answerQuestions(cli, plan, Confirmed)
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...answers })
   if (plan.Changes.length === 0 && !isInProgress(started)) {
@@ -211,7 +214,7 @@ async function answerQuestions(
   const open = Questions.filter(({ ID }) => !given.includes(ID))
   cli.stderr.write(toLines(open.map(({ Text }) => Text)))
   if (open.length === 0 || (cli.stdin.isTTY && (await confirmed(cli, 'Continue?'))))
-    return { Confirmed: Questions.map(({ ID }) => ID) }
+    return { Confirmed: [...given, ...open.map(({ ID }) => ID)] }
   const flags = open.map(({ ID }) => `--confirm ${ID}`).join(' ')
   throw failedPrecondition('unconfirmed', `Nothing was changed. If this is what you want, add ${flags}`)
 }

@@ -3,10 +3,12 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { WebhooksService } from '../../../proto/gen/control.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
+import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
 import { nodeHttpRoutes } from '../../api/routes/http.ts'
 import { servedToManagers } from '../../api/routes/remote-containers.ts'
 import { createApiServer } from '../../api/server.ts'
+import { withDataGuard, type GuardComponents } from '../../data/databases/index.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { mountMemory } from '../../engine/files/volumes.ts'
@@ -172,6 +174,7 @@ export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNee
 }
 
 interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes'> {
+  readonly node: NodeAccess
   readonly images: NodeImages
   readonly engine: ContainerEngine
   readonly plane: NetworkPlane
@@ -182,19 +185,22 @@ interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'fea
 
 export function createAgent(
   { configuration: { dataRoot }, clock, logger }: Basics,
-  { images, engine, collection, ...needs }: AgentNeeds,
+  { images, engine, collection, node, ...needs }: AgentNeeds,
 ): ClusterWorker {
+  const createExecutor = containerExecutor({
+    engine,
+    images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
+    peers: createBlobSources(needs.peers, clock),
+  })
+  const report: GuardComponents['report'] = (places, signal) =>
+    callManager(node, VolumesService.reportPlaces, places, signal)
   return new ClusterWorker(
     {
       ...needs,
       clock,
       random: systemRandom,
       logger,
-      executor: containerExecutor({
-        engine,
-        images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
-        peers: createBlobSources(needs.peers, clock),
-      }),
+      executor: (context) => withDataGuard(createExecutor(context), { clock, logger, engine, report }),
       onLeave: () => engine.leaveClusterNetworks(),
     },
     { dataRoot },

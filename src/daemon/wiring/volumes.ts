@@ -48,6 +48,14 @@ export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers
     if (!wanted.volumes.every((name) => volumes.exists(name))) await volumes.discover()
     return { folders, volumes: wanted.volumes.filter((name) => volumes.exists(name)) }
   })
+  peers.onCall('data.find-empty', async ({ sources }, { signal }) => {
+    const empty: string[] = []
+    for (const source of sources) {
+      const path = source.startsWith('/') ? source : volumes.cluster.find(source)?.path
+      if (path && !(await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) }))) empty.push(source)
+    }
+    return empty
+  })
   return {}
 }
 

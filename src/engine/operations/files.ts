@@ -2,6 +2,7 @@
 import { remappingOf, timed } from '../context.ts'
 import type { ContainerFiles } from '../contract.ts'
 import { getArchive, putArchive, statArchive } from '../files/archive.ts'
+import { findContainerData } from '../files/container-data.ts'
 import { findStrayData } from '../files/stray-data.ts'
 import type { EngineParts } from '../parts.ts'
 
@@ -11,6 +12,7 @@ export function createContainerFiles({ context, get }: EngineParts): ContainerFi
       getArchive(context, { container: get(reference), reference, path, signal }),
     statArchive: (reference, path, signal) =>
       statArchive(context, { container: get(reference), reference, path, signal }),
+    findData: async (reference) => findContainerData(context, get(reference)),
     findStrayData: async (reference) => findStrayData(get(reference), context.options.clock),
 
     async putArchive(reference, path, archive, options, signal) {

@@ -36,6 +36,7 @@ import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { authorOf, recordAuthors } from './authors.ts'
+import { withInheritedDatabase } from '../volumes/index.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
@@ -47,7 +48,7 @@ import { validateServiceSpec } from './validate/service.ts'
 import { portWarnings } from './ports.ts'
 import { canonical } from '../../shared/syntax/image-reference.ts'
 import { withNeededSharing } from '../volumes/databases.ts'
-import { permitEmptyStart } from '../volumes/leaving.ts'
+import { permitEmptyStart, withEmptyStart } from '../volumes/leaving.ts'
 import { checkMountDrivers } from '../volumes/mount-drivers.ts'
 import { checkVolumeLabels } from '../volumes/status.ts'
 import { volumeWarnings, warnOfLostData, warnOfStranding } from '../volumes/warnings.ts'
@@ -136,7 +137,7 @@ export function addService(view: WriteView, id: string, spec: ValidSpec, change:
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const service = newService(id, accepted, change.atMs)
+  const service = withInheritedDatabase(view, newService(id, accepted, change.atMs))
   requireIngress(view, service)
   checkHttpPorts(view, service)
   const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
@@ -158,7 +159,8 @@ export function changeService(
   const warnings = request.rollback
     ? []
     : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
-  const updated = withNextIteration(withStatuses(withNeededSharing(view, next), atMs), atMs)
+  const permitted = withEmptyStart(view, withNeededSharing(view, next))
+  const updated = withNextIteration(withStatuses(permitted, atMs), atMs)
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)
   return warnings
 }

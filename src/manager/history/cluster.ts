@@ -88,6 +88,7 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
       restore: ['warning', `The volume ${name} was restored from a backup, on ${hostname}`],
       point: ['warning', `The volume ${name} was restored from a restore point, on ${hostname}`],
       copy: ['info', `The volume ${name} was filled with a copy of another stack's data`],
+      upgrade: ['info', `The database in the volume ${name} got a new major version`],
       convert: ['info', `The volume ${name} got the driver ${volume.driver?.name || 'local'}`],
       takeover: ['warning', `The volume ${name} ${replication?.takeover?.message ?? `failed over to ${hostname}`}`],
     } as const

@@ -4,6 +4,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
+import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
@@ -16,7 +17,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import { bindingOf, claimVolumes, hasRemoteDatabase, trackedMounts } from '../volumes/index.ts'
+import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { loadCore } from './load.ts'
 
@@ -75,7 +76,7 @@ class SchedulerLoop extends RoundLoop {
     const waits = task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE
     const isServer = hasRemoteDatabase(task)
     this.#bindingsChanged ||= isServer
-    if (waits && (isServer || trackedMounts(task.spec).length > 0)) {
+    if (waits && (isServer || listDataMounts(task.spec).length > 0)) {
       this.#withVolumes.add(task.id)
       this.#bindingsChanged = true
       return
@@ -197,7 +198,8 @@ function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number,
   if (task === undefined || !stillHolds(view, task, assignment)) return false
   const node = view.get('node', assignment.nodeId)
   const volumeIds = node ? claimVolumes(view, task, node, newId) : []
-  view.update('task', { ...assigned(task, assignment, nowMs), volumeIds })
+  const earlierDatabase = findEarlierDatabase(view, task)
+  view.update('task', { ...assigned(task, assignment, nowMs), volumeIds, ...(earlierDatabase && { earlierDatabase }) })
   return true
 }
 

@@ -22,6 +22,7 @@ import {
   type VolumeUser,
 } from './mounts.ts'
 import { destinationOf, isHeld, newVolume } from './operations.ts'
+import { findHomeFolder } from './places.ts'
 import { findInheritance } from './renames.ts'
 
 export interface Binding {
@@ -40,7 +41,8 @@ type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>
 export function bindingOf(view: ReadView, task: Placed): Binding {
   const waitsForFirst = findFirstReplica(view, task)
   if (waitsForFirst !== undefined) return { nodeId: '', waitsFor: waitsForFirst }
-  const binding = bindToData(view, task)
+  const ofVolumes = bindToData(view, task)
+  const binding = ofVolumes === UNBOUND ? bindToFolder(view, task) : ofVolumes
   const waitsFor = binding.waitsFor ?? findRemoteServer(view, task)
   return waitsFor === undefined ? binding : { nodeId: binding.nodeId, waitsFor }
 }
@@ -53,6 +55,16 @@ function findFirstReplica(view: ReadView, task: Placed): string | undefined {
   return view.byName('volume', volume).some(({ labels }) => labels[SHARED_LABEL] === 'true')
     ? undefined
     : formatSecondReplica(serviceNameOf(task), volume)
+}
+
+/** Another node may have a folder of the same name, without the files. */
+function bindToFolder(view: ReadView, task: Placed): Binding {
+  const folder = findHomeFolder(view, task)
+  if (folder === undefined) return UNBOUND
+  const explain = (reason: string): string =>
+    `folder ${folder.source} is on node ${hostnameOf(view, folder.nodeId)}, which cannot take the task: ${reason}; ` +
+    `to start once on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+  return { nodeId: folder.nodeId, explain }
 }
 
 function bindToData(view: ReadView, task: Placed): Binding {
@@ -143,7 +155,9 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
   const remedy = `${failover}restore a backup, or start with an empty volume: essaim volume rm --force ${id}`
   if (view.get('node', volume.nodeId) === undefined)
     return `volume ${name} is on node ${hostname}, which was removed from the swarm; let that machine join again, ${remedy}`
-  return volume.missing ? `the data of volume ${name} is missing on node ${hostname}; ${remedy}` : undefined
+  return volume.missing
+    ? `the data of volume ${name} is missing on node ${hostname}; if its disk is not mounted, mount it and restart essaimd; otherwise ${remedy}`
+    : undefined
 }
 
 function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name' | 'unmovable'>, nodeId: string) {

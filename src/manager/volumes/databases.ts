@@ -12,6 +12,7 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
+import { locateFolder, type DataFolder } from '../../shared/service-spec/data-mounts.ts'
 import {
   findServiceDatabase,
   formatDatabaseInUse,
@@ -22,12 +23,6 @@ import { containerOf, effectiveMode } from '../service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, expandFor, serviceNameOf, trackedMounts, writableMounts, type VolumeUser } from './mounts.ts'
-
-export interface DataFolder {
-  readonly mount: Mount
-  /** The folder within the mount's source. */
-  readonly below: string
-}
 
 const PER_TASK = /\.Task\.(ID|Name)/
 
@@ -43,14 +38,8 @@ export function listDataFolders(spec: TaskSpec | undefined): readonly DataFolder
 }
 
 function findDataFolders(spec: TaskSpec): readonly DataFolder[] {
-  const deepestFirst = writableMounts(spec).toSorted((left, right) => right.target.length - left.target.length)
-  if (deepestFirst.length === 0) return []
-  return (findServiceDatabase(spec)?.folders ?? []).flatMap((folder) => {
-    const mount = deepestFirst.find(({ target }) => `${folder}/`.startsWith(target.replace(/\/*$/, '/')))
-    if (mount === undefined) return []
-    const names = `${mount.volume?.subpath ?? ''}/${folder.slice(mount.target.length)}`.split('/')
-    return { mount, below: names.filter((name) => name !== '').join('/') }
-  })
+  if (writableMounts(spec).length === 0) return []
+  return (findServiceDatabase(spec)?.folders ?? []).flatMap((folder) => locateFolder(spec, folder) ?? [])
 }
 
 /** Returns true if the service runs a database server, by its spec or as the node of its newest tasks has found. */

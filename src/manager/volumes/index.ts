@@ -7,8 +7,7 @@
  * The scheduler asks `bindingOf`, and calls `claimVolumes` in the transaction that assigns a task. The orchestrator asks
  * `standingOf`. Neither imports the loop, which plans moves and drives operations.
  */
-export { bindingOf, claimVolumes, UNBOUND, type Binding } from './binding.ts'
-export { describeLostData } from './databases.ts'
+export { bindingOf, claimVolumes, hostnameOf, UNBOUND, type Binding } from './binding.ts'
 export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'
 export { describeStranding, listDisplaced } from './displaced.ts'
 export { findVolume } from './find.ts'
@@ -16,6 +15,8 @@ export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
 export { abortOperation } from './operations.ts'
 export { POINTS_LABEL } from './origin.ts'
 export { endPointOrder, findPointObstacle, followPoint, orderPoint, type PointProgress } from './points.ts'
+export { findEarlierDatabase, listPlaces, withInheritedDatabase, withPermissionToLeave } from './places.ts'
+export { describeLostDatabase, findLeftFolder, listLeftMounts, type IsEmpty } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'
 export { isAwaited, listStackVolumes, listWaiting, mayWriteTo, type MigrationRun } from './migrations.ts'

@@ -1,7 +1,8 @@
 /** Decides when a slot may leave its data behind, and start with an empty volume. Pure. */
 import { NodeState, TaskState, type Service, type Volume } from '../../../proto/gen/objects.ts'
-import { volumeKeys, type WriteView } from '../store/index.ts'
+import { volumeKeys, type WriteView, type ReadView } from '../store/index.ts'
 import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
+import { listPlaces, withPermissionToLeave } from './places.ts'
 
 /** The permissions must fit into the transaction of the update. */
 const MAX_PERMITTED = 90
@@ -22,7 +23,7 @@ export function mayLeaveData(service: Service | undefined, volumes: readonly Vol
  * @param service the new state; the view still has the old one
  */
 export function permitEmptyStart(view: WriteView, service: Service): readonly string[] {
-  const isNew = movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
+  const isNew = getsEmptyLabel(view, service)
   if (!isNew) return []
   const name = nameOf(service)
   const pending = [...view.tasks({ serviceId: service.id })].filter(
@@ -37,11 +38,24 @@ export function permitEmptyStart(view: WriteView, service: Service): readonly st
     const claims = volume.claims.map((claim) => (claim.serviceName === name ? { ...claim, mayLeave: true } : claim))
     view.update('volume', { ...volume, claims })
   }
+  const places = listPlaces(view, service)
+  const sources =
+    awaited.length > 0
+      ? awaited.map((volume) => `${volume.name}@${volume.hostname}`)
+      : [...new Set(places.map(({ source }) => source))]
   const effect =
-    awaited.length === 0
+    sources.length === 0
       ? 'has no effect, because no task waits for its data now'
-      : `counts once, for ${awaited.map((volume) => `${volume.name}@${volume.hostname}`).join(', ')}`
+      : `counts once, for ${sources.join(', ')}`
   return [
     `${name}: the label ${MOVE_LABEL}=empty ${effect}; a cache that may always start empty needs ${MOVE_LABEL}=cache`,
   ]
+}
+
+const getsEmptyLabel = (view: ReadView, service: Service): boolean =>
+  movePolicyOf(service) === 'empty' && movePolicyOf(view.get('service', service.id)) !== 'empty'
+
+/** As `permitEmptyStart`, for the service's databases and host folders. The next report of a running task ends it. */
+export function withEmptyStart(view: ReadView, service: Service): Service {
+  return getsEmptyLabel(view, service) ? withPermissionToLeave(service, true) : service
 }

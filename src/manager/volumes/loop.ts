@@ -141,7 +141,10 @@ function concernedVolumes(view: ReadView, { kind, object, previous }: Change): r
       : [...view.list('volume')]
   if (kind === 'release')
     return [...view.list('volume')].filter(
-      ({ origin, pointOrder }) => origin?.stack === (object as Release).stack || pointOrder?.releaseId === object.id,
+      ({ origin, pointOrder, operation }) =>
+        operation?.kind?.$case === 'upgrade' ||
+        origin?.stack === (object as Release).stack ||
+        pointOrder?.releaseId === object.id,
     )
   if (kind === 'service') {
     const claimed = volumeKeys.service((object as Service).spec?.annotations?.name ?? '')

@@ -79,13 +79,14 @@ export function commitOperation(view: WriteView, operationId: string): void {
     if (volume.operation === undefined) continue
     const { nodeId, secretHash, driver, keepAs } = volume.operation
     const { replication: record, epoch } = volume
+    const hasOtherFiles = isRestore(volume.operation) || volume.operation.kind?.$case === 'upgrade'
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
       ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),
       secretHash,
       driver,
       epoch: epoch + 1,
-      replication: isRestore(volume.operation) && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
+      replication: hasOtherFiles && record?.ownerId ? followRestore(record, epoch + 1, nodeId) : record,
       former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       ...(volume.origin &&
         isRestore(volume.operation) && { origin: toRestoredOrigin(volume.origin, volume.operation) }),

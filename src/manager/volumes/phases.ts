@@ -7,6 +7,7 @@ import {
   type Task,
   type Volume,
   type VolumeOperation,
+  ReleaseState,
 } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
@@ -26,6 +27,13 @@ export function decidePhase(view: ReadView, operation: VolumeOperation, volumes:
   // Even complete data is not committed to a node that is down: the owner can serve it sooner.
   const reason = whyHopeless(view, operation, volumes)
   if (reason !== undefined) return { type: 'abort', reason }
+  if (operation.kind?.$case === 'upgrade') {
+    const { releaseId, isNeedless } = operation.kind.value
+    if (view.get('release', releaseId)?.state !== ReleaseState.RUNNING)
+      return { type: 'abort', reason: 'its release has ended', cancelled: true }
+    // The release ends the operation when it writes the service.
+    if (isNeedless || operation.phase === OperationPhase.FINISHING) return { type: 'wait' }
+  }
   switch (operation.phase) {
     case OperationPhase.PREPARING:
       return decidePreparing(view, operation, volumes, isDone)

@@ -15,6 +15,7 @@ import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
 import { bindingOf, setClaim } from './binding.ts'
+import { createDatabaseHandlers } from './database-calls.ts'
 import { traitsOf } from './drivers.ts'
 import { mountsVolume, nameOfNode, withClaim, withOwner } from './mounts.ts'
 import { abortOperation, destinationOf, newVolume } from './operations.ts'
@@ -40,6 +41,7 @@ export function createReportHandlers(components: {
 }): Handlers<typeof VolumesService> {
   const { store, clock, random } = components
   return {
+    ...createDatabaseHandlers(store),
     async report({ found, absent, operations, points, storeIndex }, { caller, signal }) {
       if (caller.kind !== 'node') throw permissionDenied('role-not-authorized', 'only a node can report volumes')
       if (found.length + absent.length + operations.length + points.length > MAX_REPORT_ITEMS)

@@ -66,6 +66,7 @@ function formatOperation(view: ReadView, { operation, sizeBytes }: Volume): stri
   const target = hostnameOf(view, operation.nodeId)
   const kind = isRestore(operation) ? 'restore' : (operation.kind?.$case ?? 'operation')
   const what = kind === 'move' ? `moving to ${target}` : `${kind} on ${target}`
+  if (kind === 'upgrade') return `upgrading its database on ${target}`
   if (operation.phase === OperationPhase.STOPPING) return `${what}: stopping its tasks`
   if (operation.phase === OperationPhase.FINISHING) return `${what}: copying the last changes`
   if (operation.done) return `${what}: preparing its tasks`

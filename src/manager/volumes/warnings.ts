@@ -4,7 +4,6 @@ import { findServiceDatabase, SHARED_LABEL } from '../../shared/service-spec/dat
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {
-  describeLostData,
   findLoneVolume,
   hasSeveralTasks,
   isRemote,
@@ -15,6 +14,7 @@ import {
 import { describeStranding } from './displaced.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
+import { describeLostDatabase, listLeftMounts } from './separation.ts'
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 const listWritten = ({ spec }: Service): readonly Mount[] =>
@@ -40,13 +40,15 @@ export function volumeWarnings(view: ReadView, service: Service): readonly strin
 
 /** For clients that cannot ask, as a release does. Call this after the update. @param old the service before it */
 export function warnOfLostData(view: ReadView, old: Service): readonly string[] {
-  const loss = runsDatabase(view, old) && describeLostData(old.spec, view.get('service', old.id)?.spec)
+  const next = view.get('service', old.id)?.spec
+  if (next === undefined) return []
   const name = nameOf(old)
-  return loss
-    ? [
-        `${name}: the database ${loss.replace('would start', 'starts')}; the files stay there, and "docker service rollback ${name}" goes back to them`,
-      ]
-    : []
+  const remedy = `the files stay there, and "docker service rollback ${name}" goes back to them`
+  const loss = describeLostDatabase(view, old, next)
+  if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
+  // A host folder may be a socket, and no node is asked here.
+  const left = listLeftMounts(view, old, next, (_nodeId, source) => source.startsWith('/'))
+  return left.map(({ source, target }) => `${name}: the volume ${source} is no longer at ${target}; ${remedy}`)
 }
 
 /** As `warnOfLostData`. */

@@ -69,7 +69,7 @@ function open({ view, linkRules, ids }: CopyRequest): OpenView {
   return { ...view, rootFd, links: new GuardedLinks(rootFd, linkRules, ids), [Symbol.dispose]: () => closeSync(rootFd) }
 }
 
-function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
+export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
   if (isOfProcess) return openTop(root)
   if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
   try {

@@ -12,6 +12,7 @@ import { perform, type JobName, type JobRequest, type JobResult } from './table.
 
 export type { FilesView, PathStat } from './archives.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
+export { readPostgresVersion } from './database-files.ts'
 export type { LinkRules } from './guarded-links.ts'
 export { hasRemoteMount, mayHang } from './remote.ts'
 export type { FileSystemSpace } from './space.ts'

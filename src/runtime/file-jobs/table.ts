@@ -7,6 +7,7 @@ import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
 import { findBindSource, kindOf } from './bind-sources.ts'
+import { findDatabaseFiles } from './database-files.ts'
 import { hasFiles } from './has-files.ts'
 import { findFoldersWith } from './marked-folders.ts'
 import { measureSpace, measureWritten } from './space.ts'
@@ -26,6 +27,7 @@ const JOBS = {
   unmount: (path: string) => unmount(path, MNT_DETACH),
   kindOf,
   findBindSource,
+  findDatabaseFiles,
   findFoldersWith,
   hasFiles,
   measureSpace,

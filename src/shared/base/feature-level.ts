@@ -31,6 +31,9 @@ export const WHOLE_RESTORES_LEVEL = 8
 /** Needed for the authors of specs, files, variables, builds and repositories, and for each deployer's own uploads. */
 export const AUTHORS_LEVEL = 8
 
+/** Needed for `DataPlace`, which an earlier build drops. Without places, no database is checked or upgraded. */
+export const DATA_PLACES_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

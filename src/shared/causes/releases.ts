@@ -39,7 +39,7 @@ export type ReleaseCause =
   | Cause<'server-errors', OfTask & RequestCounts>
   /** Without `reason`, the dependency is gone, or its own step has failed. */
   | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
-  | Cause<'build-failed', OfService & Quoting>
+  | Cause<'build-failed' | 'upgrade-failed', OfService & Quoting>
   | Cause<'change-refused', OfService & Quoting & { readonly errorCode: string }>
   | Cause<'images-failed' | 'copy-failed' | 'internal-error', Quoting>
   /** `service` and `progress` are those of the open step. Both may be ''. */
@@ -107,6 +107,8 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return `${cause.service} waits for ${cause.dependency}, but ${cause.reason ? formatReleaseCause(cause.reason) : 'it has failed'}`
     case 'build-failed':
       return cause.quote ?? `the build of ${cause.service} has failed`
+    case 'upgrade-failed':
+      return `the database ${cause.service} keeps its version and its files, because its upgrade has failed${cause.quote ? `: ${cause.quote}` : ''}`
     case 'change-refused':
       return `${cause.service} cannot be changed: ${cause.quote ?? cause.errorCode}`
     case 'images-failed':

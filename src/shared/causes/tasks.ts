@@ -15,6 +15,8 @@ const PLAIN_CODES = [
   'volume-unavailable',
   'no-such-image',
   'cannot-run-command',
+  'database-missing',
+  'database-version',
   'disk-full',
   'port-closed',
   'other',

@@ -189,7 +189,12 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
 const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
   'essaim.v1.Control': Object.fromEntries(Object.values(CONTROL_CALLS).flatMap((rows) => Object.entries(rows))),
   'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE },
-  'essaim.v1.Volumes': { Report: AGENT_WRITE },
+  'essaim.v1.Volumes': {
+    Report: AGENT_WRITE,
+    ReportPlaces: AGENT_WRITE,
+    GetUpgrade: AGENT_WRITE,
+    SkipUpgrade: AGENT_WRITE,
+  },
   'essaim.v1.Leases': { Renew: AGENT_WRITE },
   'essaim.v1.Webhooks': { Trigger: AGENT_WRITE },
   'essaim.v1.Dispatcher': { Session: AGENT, Heartbeat: AGENT },

@@ -130,7 +130,10 @@ function update(
   if (ofPreview && Object.keys(change).some((key) => key !== 'Redeploy' && key !== 'Confirmed'))
     throw invalidArgument('bad-repository', `${stack} is a preview; change the settings of ${current.id}`)
   if (change.Confirmed !== undefined && change.Redeploy !== true)
-    throw invalidArgument('bad-repository', '--confirm is for one release, so it needs --redeploy')
+    throw invalidArgument(
+      'bad-repository',
+      '--confirm or --upgrade-database is for one release, so it needs --redeploy',
+    )
   const next = applySettings({ view, random, user }, current, change)
   if (GitSource.encode({ ...next, branches: [] }).finish().length > MAX_SETTINGS_BYTES)
     throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')

@@ -1,9 +1,11 @@
 /** Keeps a database on its files, and an older server away from files that a newer one has opened. Pure. */
-import type { ReleaseService, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { BUILT_PREFIX } from '../../../shared/base/built-images.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { canonical, splitReference } from '../../../shared/syntax/image-reference.ts'
 import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { listPlaces } from '../../volumes/index.ts'
 import { sharesData } from './specs.ts'
 
 export const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec)?.image ?? ''
@@ -28,16 +30,18 @@ export function isOtherServer(
   return left?.annotations?.name === right?.annotations?.name ? isDatabase || servers > 0 : servers === 2
 }
 
-/** Returns the database that a new service seems to replace: one of the same kind that is no longer in the file. */
-export function findPredecessor(
-  services: readonly ReleaseService[],
-  spec: ServiceSpec | undefined,
-): ServiceSpec | undefined {
-  const databaseOf = (each: ServiceSpec | undefined) => findServiceDatabase(each?.task)?.database
-  const dropped = services
-    .map((entry) => (entry.isLeftover ? entry.spec : entry.spec ? undefined : entry.before))
-    .filter((old) => databaseOf(old) !== undefined && databaseOf(old) === databaseOf(spec))
-  return dropped.find((old) => sharesData(old, spec)) ?? dropped[0]
+/**
+ * Returns true if PostgreSQL's files still have the version that `spec` names, so that `later` cannot have opened them.
+ * The node checks the program itself.
+ */
+export function returnsToItsFiles(view: ReadView, spec: ServiceSpec, later: ServiceSpec): boolean {
+  const [service] = view.byName('service', spec.annotations?.name ?? '')
+  const names = (each: ServiceSpec, version: string): boolean =>
+    parseImage(each).versions.some(([major]) => String(major) === version)
+  return (
+    compareImages(spec, later) === 'older' &&
+    listPlaces(view, service).some(({ version }) => names(spec, version) && !names(later, version))
+  )
 }
 
 /** What the names of two images prove about the first one's version. */

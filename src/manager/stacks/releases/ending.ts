@@ -99,6 +99,8 @@ function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): reado
   const entries = changed.map(({ name }) => run.entryOf(name))
   return changed.flatMap((step) => {
     const { name, spec } = run.entryOf(step.name)
+    // Its files have the new version already.
+    if (step.upgradeId !== undefined) return [name]
     const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
     if (old === undefined || !mayHaveStarted(run, step)) return []
     run.note(

@@ -12,16 +12,16 @@ import { invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
-import { describeLostData, describeStranding } from '../../volumes/index.ts'
+import { describeStranding } from '../../volumes/index.ts'
 import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
-import { compareImages, findPredecessor, formatImage, isOtherServer } from './databases.ts'
 import { Draft, type Preparation } from './draft.ts'
+import { planData } from './plan-data.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
 import { watchRoutes } from './plan-routes.ts'
 import { planServices } from './plan-services.ts'
-import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec } from './records.ts'
+import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec, listServices } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
 import { actorOf, type Writer } from './writes.ts'
@@ -56,28 +56,28 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
   const draft = new Draft(writer, [...context.images], target.$case === 'rollback')
   draft.warnings.push(...request.warnings)
-  if (target.$case === 'wanted') return planStack(draft, target.value, 0)
+  if (target.$case === 'wanted') return planStack(draft, request, target.value, 0)
   const rollback = planRollback(draft, target.value)
   draft.images.push(...rollback.images)
-  return planStack(draft, rollback.wanted, rollback.target.number)
+  return planStack(draft, request, rollback.wanted, rollback.target.number)
 }
 
-function planStack(draft: Draft, wanted: WantedStack, rollbackTo: number): PlannedRelease {
+function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, rollbackTo: number): PlannedRelease {
   const { view, stack, number, deployerId } = draft.writer
   validate(draft, wanted)
   if (deployerId === '') planTakeovers(draft, wanted)
   const checkRoutes = watchRoutes(draft.writer)
   planNetworks(draft, wanted)
   const files = planFiles(draft, wanted)
+  const existing = listServices(view, stack)
   const planned = planServices(draft, wanted, files)
   const { builds } = planned
-  const services = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
+  const authored = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
+  const services = planData(draft, { ...request, existing }, authored)
   const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
-    askAboutDatabases(draft, services)
-    askAboutLostData(draft, services)
   }
   askAboutStrandedVolumes(draft, services)
   const updated = steps.flatMap(({ kind, name }) =>
@@ -132,36 +132,6 @@ function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
 export function listNetworks(view: ReadView, services: readonly ReleaseService[]): Record<string, NetworkSpec> {
   const ids = services.flatMap(({ spec }) => spec?.task?.networks.map(({ target }) => target) ?? [])
   return Object.fromEntries(ids.flatMap((id) => [view.get('network', id)?.spec ?? []].flat().map((spec) => [id, spec])))
-}
-
-function askAboutDatabases(draft: Draft, services: readonly ReleaseService[]): void {
-  for (const { name, spec } of services) {
-    const old = services.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))?.before
-    const order = old && compareImages(spec, old)
-    const start = `${name} would start ${formatImage(spec)} on files that`
-    const risk = 'An older database may refuse such files, or damage them'
-    if (order === 'older') {
-      const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
-      draft.questions.push({ ID: `older-database:${name}`, Text })
-    } else if (order === 'other-repository') {
-      const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
-      draft.questions.push({ ID: `other-database:${name}`, Text })
-    }
-  }
-}
-
-/** After a renamed volume, the migrations would fill an empty database, and the release would look good. */
-function askAboutLostData(draft: Draft, services: readonly ReleaseService[]): void {
-  for (const { name, spec, before, wasDatabase } of services) {
-    const isNew = draft.changes.some(
-      ({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}` === `create service ${name}`,
-    )
-    const database = wasDatabase ? before : isNew ? findPredecessor(services, spec) : undefined
-    const loss = spec && describeLostData(database, spec)
-    if (loss === undefined) continue
-    const Text = `the database ${name} ${loss}. The files stay there, but nothing copies them to another volume`
-    draft.questions.push({ ID: `other-data:${name}`, Text })
-  }
 }
 
 /** The orchestrator stops a task that must leave its node, also if its data cannot follow. */

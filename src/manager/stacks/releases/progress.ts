@@ -12,10 +12,12 @@ import { isLost } from '../../task-rules/task-life.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findEarlierRun, formatLostNode, formatProgress, observe } from './observe.ts'
 import { findService, hasEnded, isWrite } from './records.ts'
+import { describeUpgrade } from './upgrades.ts'
 
 /** Returns '' if there is nothing to say. */
 export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
-  if (step.state === StepState.PENDING) return isWrite(step) ? describeWait(view, release, step) : ''
+  if (step.state === StepState.PENDING)
+    return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
   if (step.state !== StepState.RUNNING) return ''
   if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`.trim()
   if (step.kind === StepKind.BUILD)

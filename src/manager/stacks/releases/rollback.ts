@@ -11,14 +11,14 @@ import { isSameService } from '../../task-rules/same-spec.ts'
 import { isPaused } from '../../task-rules/update-status.ts'
 import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
-import { describeLostData, runsDatabase } from '../../volumes/index.ts'
-import { compareImages, formatImage, imageOf, isOtherServer } from './databases.ts'
+import { describeLostDatabase, runsDatabase } from '../../volumes/index.ts'
+import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
-import { listAbandonedData, replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
+import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -36,7 +36,6 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const content = contentOf(view, target)
   const restored = listRestored(draft, target)
   const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
-  warnOfAbandonedData(draft, entries)
   askAboutIncomplete(draft, target)
   if (request.number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
@@ -155,8 +154,8 @@ function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly En
   const { view, stack } = draft.writer
   return entries.map((entry) => {
     const service = findService(view, stack, entry.name)
-    const loss = describeLostData(service?.spec, entry.spec)
-    if (service?.spec === undefined || loss === undefined || !runsDatabase(view, service)) return entry
+    const loss = service && describeLostDatabase(view, service, entry.spec)
+    if (service?.spec === undefined || loss === undefined) return entry
     reportKept(draft, entry, `it ${loss}`)
     return { ...entry, spec: service.spec }
   })
@@ -164,12 +163,6 @@ function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly En
 
 function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
   warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
-}
-
-function warnOfAbandonedData({ writer: { view, stack }, warnings }: Draft, entries: readonly Entry[]): void {
-  for (const { name, spec } of entries)
-    for (const source of listAbandonedData(findService(view, stack, name)?.spec, spec))
-      warnings.push(`service ${name} stops using ${source}; the files stay there`)
 }
 
 /** Leaves each database as it is if the release had an older server, or one whose age cannot be told. */
@@ -189,6 +182,7 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
       (spec) => isOther(spec) || (nameOf({ spec }) === entry.name && sharesData(entry.spec, spec)),
     )
     if (last === undefined || !isOther(last) || compareImages(entry.spec, last) === 'newer') return entry
+    if (returnsToItsFiles(view, entry.spec, last)) return entry
     const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
     if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
       throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)

@@ -14,6 +14,7 @@ import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
 import { noteFewRequests } from './traffic.ts'
+import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
 /** For a job that is restarted without a limit. */
@@ -111,11 +112,14 @@ function write(run: Run, step: ReleaseStep): StepResult {
   if (spec === undefined) return CONTINUE
   // A migration must not run twice at the same time, so its earlier run has to end first.
   if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, step.name)) return CONTINUE
+  const upgrading = awaitUpgrade(run, step)
+  if (upgrading !== undefined) return upgrading
 
   const forceUpdate = run.serviceOf(step.name)?.spec?.task?.forceUpdate ?? 0
   const task = spec.task && { ...spec.task, forceUpdate }
   return attempt(step, () => {
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
+    commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
     if (run.isMigration(step)) awaitNode(run.view, service)
     run.start(step, service.id)

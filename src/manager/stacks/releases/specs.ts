@@ -59,12 +59,6 @@ export function sharesData(left: ServiceSpec | undefined, right: ServiceSpec | u
   return writableMounts(left?.task).some(({ source }) => sources.has(source))
 }
 
-/** Returns the volumes and host folders that `current` writes to, and `next` does not. */
-export function listAbandonedData(current: ServiceSpec | undefined, next: ServiceSpec): readonly string[] {
-  const kept = new Set(writableMounts(next.task).map(({ source }) => source))
-  return writableMounts(current?.task).flatMap(({ source }) => (kept.has(source) ? [] : source))
-}
-
 export function sharesPort(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   const portsOf = (spec: ServiceSpec | undefined): readonly string[] =>
     (spec?.endpoint?.ports ?? []).flatMap(({ protocol, publishedPort: port }) => (port ? `${port}/${protocol}` : []))

@@ -25,6 +25,7 @@ import { validateServiceSpec } from '../../control/validate/service.ts'
 import { containerOf } from '../../service-state.ts'
 import { removeService, type SpecChange } from '../../service-versions.ts'
 import type { WriteView } from '../../store/index.ts'
+import { withPermissionToLeave } from '../../volumes/index.ts'
 import { findService } from './records.ts'
 import { mayStartFirst, runsOnce } from './specs.ts'
 
@@ -77,6 +78,7 @@ export function deployService(
   const warnings = current
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
     : addService(actor.view, id, spec, causeOf(writer, 'created'))
+  if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(spec)
   const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
@@ -115,7 +117,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     addService(view, id, spec, change)
     return amend(view, id, ({ jobStatus }) => ({ jobStatus: stopped(spec, jobStatus) }))
   }
-  changeService(view, current, toUpdate(spec), change)
+  changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)
   const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
   const startsFirst = !entry.hasRollbackOrder && wasStartFirst && mayStartFirst(current.spec ?? spec)
   return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({

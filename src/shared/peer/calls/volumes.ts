@@ -29,6 +29,8 @@ export const VOLUME_CALLS = {
   },
   /** Deletes the restore points and the removed data of these volumes. */
   'points.delete': { callers: MANAGERS, request: z.object({ volumeIds: TEXTS }), reply: NOTHING },
+  /** The reply has those of the volumes and host folders in which the node is sure to have no files. */
+  'data.find-empty': { callers: MANAGERS, request: z.object({ sources: TEXTS }), reply: TEXTS },
   /** The reply is the volume's size in bytes. */
   'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },
   'volume.mark': { callers: NODES, request: PASS, reply: PASS_START },

@@ -1,6 +1,6 @@
 # PostgreSQL 17 from Debian 13, with the folders that the official image has since version 18.
 tags=(postgres:17)
-packages=(tzdata)
+packages=(tzdata libtinfo6)
 config='"Entrypoint": ["docker-entrypoint.sh"], "Cmd": ["postgres"], "StopSignal": "SIGINT",
   "Env": ['${PATH_VARIABLE%\"}':/usr/lib/postgresql/17/bin", "LANG=C.UTF-8", "PG_MAJOR=17", "PGDATA=/var/lib/postgresql/17/docker"],
   "ExposedPorts": { "5432/tcp": {} }, "Volumes": { "/var/lib/postgresql": {} }'

@@ -30,10 +30,12 @@ for (const [what, earlier] of [
     const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
     await scene.deploy({ ...toRequest({ services }), confirmed: ['other-data:shop_db'] })
     const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
-    const { Warnings } = await scene.plan(toRollback(1))
-    await scene.deploy(toRollback(1))
+    scene.withFiles.add('/srv/files')
+    const { Warnings, Questions } = await scene.plan(toRollback(1))
+    await scene.deploy({ ...toRollback(1), confirmed: ['other-data:shop_web'] })
     assert.deepEqual(folders(), ['/srv/db'])
-    assert.match(Warnings.join(), /the database shop_db stays as it is.*shop_web stops using \/srv\/files/)
+    assert.match(Warnings.join(), /the database shop_db stays as it is/)
+    assert.match(Questions[0]?.Text ?? '', /shop_web would no longer have the files of \/srv\/files/)
     await scene.deploy(toRollback(1, true))
     assert.notDeepEqual(folders(), ['/srv/db'])
   })
@@ -230,4 +232,13 @@ test('removing a stack that has no service yet cancels its first release', async
   const begun = await scene.begin({ services: { web: { image } }, build: { name: image, context: 'files' } })
   await scene.ask(ControlService.removeNetwork, { reference: 'shop_default', force: false })
   assert.equal((await scene.end(begun)).State, 'cancelled')
+})
+
+test('renaming any service together with its folder needs consent once that folder has files', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { folder: '/srv/web' } } })
+  const renamed = { prune: true, services: { site: { folder: '/srv/site' } } }
+  assert.deepEqual((await scene.plan(renamed)).Questions, [])
+  scene.withFiles.add('/srv/web')
+  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /other-data:shop_site/ })
 })

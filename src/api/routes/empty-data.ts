@@ -1,0 +1,41 @@
+/** Asks the nodes which volumes and host folders of a stack are empty. A release may leave those without a question. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Mount, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { EmptyData, WantedStack } from '../../../proto/gen/releases.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import { listDataMounts, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import type { ControlClient } from '../control-client.ts'
+
+/** They must fit into one call to a node. Further ones count as not empty, as do those of a node that is late. */
+const MAX_SOURCES = 200
+const ASK_TIMEOUT_MS = 5_000
+
+/** @param wanted undefined for a rollback, whose specs only the leader knows */
+export async function findEmptyData(
+  { control, peers }: { readonly control: Pick<ControlClient, 'listServices'>; readonly peers: Pick<Peers, 'askAll'> },
+  stack: string,
+  wanted: WantedStack | undefined,
+  signal: AbortSignal,
+): Promise<readonly EmptyData[]> {
+  const filters = { label: { values: [`${STACK_LABEL}=${stack}`] } }
+  const { services } = await control.listServices({ filters }, signal)
+  const mounts = services.flatMap(({ spec }) =>
+    listAtRisk(spec, wanted?.services.find(({ name }) => name === spec?.annotations?.name)?.spec),
+  )
+  const names = new Set(mounts.map(({ source }) => source).filter((source) => !source.includes('{{')))
+  const sources = [...names].slice(0, MAX_SOURCES)
+  if (sources.length === 0) return []
+  const answers = await peers.askAll('data.find-empty', { sources }, { signal, timeoutMs: ASK_TIMEOUT_MS })
+  return answers.map(({ nodeId, reply = [] }) => ({ nodeId, sources: sources.filter((each) => reply.includes(each)) }))
+}
+
+/** Most releases change no mount and no constraint, and so call no node. */
+function listAtRisk(current: ServiceSpec | undefined, next: ServiceSpec | undefined): readonly Mount[] {
+  const mayMove = !isDeepStrictEqual(
+    current?.task?.placement?.constraints ?? [],
+    next?.task?.placement?.constraints ?? [],
+  )
+  const kept = new Set(listDataMounts(next?.task).map(toMountKey))
+  return listDataMounts(current?.task).filter((mount) => mayMove || !kept.has(toMountKey(mount)))
+}

@@ -1,0 +1,35 @@
+/** Says why a database server does not start, and what to do. `docker service ps` shows the first 30 characters. */
+import type { DataPlace, Task } from '../../../proto/gen/objects.ts'
+import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
+
+/** @param paths where the server would look, in its container */
+export function formatMissingDatabase(task: Task, earlier: DataPlace, paths: readonly string[]): string {
+  const { name = '', labels = {} } = task.serviceAnnotations ?? {}
+  const isElsewhere = earlier.source.startsWith('/') && earlier.nodeId !== task.nodeId
+  const isSamePlace =
+    paths.includes(earlier.path) && locateFolder(task.spec, earlier.path)?.mount.source === earlier.source
+  const place = `${earlier.source}${isElsewhere ? ' of another node' : ''}, at ${earlier.path}`
+  const ofSamePlace = isElsewhere ? 'bring that node back, or copy the folder' : 'if its disk is not mounted, mount it'
+  const inRelease = STACK_LABEL in labels ? `deploy with --confirm other-data:${name}, or ` : ''
+  return (
+    `database not found in ${paths[0] ?? earlier.path}: it was in ${place}; ` +
+    `${isSamePlace ? ofSamePlace : 'correct the mount or the folder'}; ` +
+    `to start empty, ${inRelease}run "docker service update --label-add essaim.volume.move=empty ${name}"`
+  )
+}
+
+/** @param files their place and major version, and the major version of the image's program */
+export function formatOtherVersion(
+  files: Pick<DataPlace, 'source' | 'version'> & { readonly program: string },
+): string {
+  const { source, version, program } = files
+  const problem = `PostgreSQL ${program} cannot open the files of version ${version} in ${source}`
+  if (Number(program) < Number(version))
+    return `${problem}; keep version ${version}, or return to the older data with "essaim stack rollback --data"`
+  return (
+    `${problem}; upgrade them with "essaim stack deploy --upgrade-database", or for a stack from git with ` +
+    `"essaim stack update --redeploy --upgrade-database"; an image that does this itself needs the label ${SELF_UPGRADE_LABEL}=true`
+  )
+}

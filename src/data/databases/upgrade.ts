@@ -1,0 +1,246 @@
+/** Takes the files of PostgreSQL to a new major version, as an operation on their volume. */
+import assert from 'node:assert/strict'
+import { chmod, chown, lstat, mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { DumpReader } from '../../../proto/gen/backup.ts'
+import type { UpgradePlan } from '../../../proto/gen/volumes.ts'
+import type { CreateOptions } from '../../engine/index.ts'
+import { readPostgresVersion, isWithin } from '../../runtime/file-jobs/index.ts'
+import { removeWhere, readTextInRoot } from '../../runtime/tree/index.ts'
+import { claimSpace, copyFolder, usedSpace, type ClusterDisk } from '../../runtime/volume/index.ts'
+import { sleep } from '../../shared/base/clock.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
+import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
+import { describeContainer, untilHealthy, type DumpComponents } from '../backup/dump.ts'
+import type { Workspace } from '../backup/workspace.ts'
+import { createTemporary, listServerVersions, readOutput } from './programs.ts'
+import { formatOtherVersion } from './refusals.ts'
+import { AS_SERVER_USER, FILL_NEW, READY_FILE, SERVE_OLD, SHARED_FOLDER } from './upgrade-scripts.ts'
+
+export interface UpgradeComponents extends DumpComponents {
+  readonly disk: ClusterDisk
+  readonly workspace: Workspace
+  getPlan(volumeId: string, signal: AbortSignal): Promise<UpgradePlan>
+  /** Tells the leader that the new image can open the files as they are. */
+  skip(volumeId: string, signal: AbortSignal): Promise<unknown>
+}
+
+const POLL_MS = 250
+const STOP_SECONDS = 600
+const LAST_LINES = 3
+/** The log of the transfer. See `max_wal_size` in the script. */
+const LOG_BYTES = 300 * 2 ** 20
+
+/** The old or the new server. */
+interface Server {
+  readonly container: CreateOptions
+  readonly version: string
+  /** Its options. */
+  readonly args: readonly string[]
+  /** Where it mounts the volume, and where it has its files, in its container. */
+  readonly target: string
+  readonly path: string
+  /** Where it has its files within the volume; '' for the top. */
+  readonly folder: string
+}
+
+interface Upgrade {
+  readonly from: Server
+  readonly to: Server
+  /** The volume's current files, and their size. */
+  readonly source: string
+  readonly bytes: number
+}
+
+const refuse = (why: string): Error => failedPrecondition('upgrade-failed', why)
+
+export function createUpgradeOperator(components: UpgradeComponents): VolumeOperator {
+  return {
+    // Everything that can be known while the old server runs is checked here.
+    async prepare(job) {
+      const upgrade = await examine(components, job)
+      if (upgrade === undefined) {
+        await components.skip(job.volume.id, job.signal)
+        return
+      }
+      await using scratch = await components.workspace.createFolder()
+      using _space = await claimRoom(components, job, upgrade, scratch.path)
+    },
+    async finish(job) {
+      const upgrade = await examine(components, job)
+      if (upgrade === undefined) throw refuse('its files or its image have changed meanwhile')
+      await using scratch = await components.workspace.createFolder()
+      using space = await claimRoom(components, job, upgrade, scratch.path)
+      const limited = { ...job, signal: space.signal }
+      await transfer(components, limited, upgrade, scratch.path)
+      await tryNewServer(components, limited, upgrade.to)
+    },
+  }
+}
+
+/** Returns undefined if the files have the new version already. @throws failed-precondition `upgrade-failed` */
+async function examine(components: UpgradeComponents, job: VolumeJob): Promise<Upgrade | undefined> {
+  const { volume, signal } = job
+  const plan = await components.getPlan(volume.id, signal)
+  assert(plan.from !== undefined && plan.to !== undefined)
+  const live = components.disk.find(volume.name)
+  if (live?.dataId !== volume.secretHash) throw refuse(`the node does not have the data of ${volume.name}`)
+  const from = await describeServer(components, plan.from, job)
+  const to = await describeServer(components, plan.to, job)
+  const version = readPostgresVersion(live.path, from.folder)
+  if (version === to.version) return undefined
+  if (version !== from.version)
+    throw refuse('the present image cannot open the files; first deploy the version that has written them')
+  if (Number(to.version) < Number(version))
+    throw refuse(formatOtherVersion({ source: volume.name, version, program: to.version }))
+  return { from, to, source: live.path, bytes: await usedSpace(live.path) }
+}
+
+async function describeServer(components: UpgradeComponents, reader: DumpReader, job: VolumeJob): Promise<Server> {
+  const { engine } = components
+  const { volume, signal } = job
+  const container = await describeContainer(components, reader, signal)
+  await using created = await createTemporary(engine, isolate(container, new Map()))
+  const { server } = await engine.findData(created.id)
+  const { Image, Config } = await engine.inspect(created.id)
+  const [version] = await listServerVersions(components, Image, signal)
+  const name = Config.Image.replace(/@.*/, '')
+  if (server?.kind !== 'postgres' || version === undefined) throw refuse(`${name} does not start PostgreSQL`)
+  const [path = ''] = server.paths
+  const place = locateFolder(reader.task?.spec, path)
+  if (place?.mount.source !== volume.name || place.mount.volume?.subpath) {
+    const target = Object.keys(Config.Volumes ?? {}).find((declared) => path.startsWith(declared)) ?? path
+    throw refuse(`${name} keeps its files in ${path}; mount the whole volume ${volume.name} at ${target}`)
+  }
+  return {
+    container,
+    version,
+    args: listOptions(Config.Cmd ?? []),
+    target: place.mount.target,
+    path,
+    folder: place.below,
+  }
+}
+
+/** Options can load libraries that the data needs. Those within a shell command are not found. */
+function listOptions(command: readonly string[]): readonly string[] {
+  const [program = '', ...args] = command
+  if (program.startsWith('-')) return command
+  return /(^|\/)postgres$/.test(program) ? args : []
+}
+
+/**
+ * Lets a container write only to the given folders. Host folders stay, read-only, because they may hold settings.
+ *
+ * @param folders paths on the host, by their targets
+ */
+function isolate({ request, ...rest }: CreateOptions, folders: ReadonlyMap<string, string>): CreateOptions {
+  const others = (request.HostConfig?.Mounts ?? [])
+    .filter(({ Target = '' }) => !folders.has(Target))
+    .map((mount) => {
+      if (mount.Type === 'volume') return { Type: 'volume', Target: mount.Target ?? '' } as const
+      return mount.Type === 'bind' ? { ...mount, ReadOnly: true } : mount
+    })
+  const own = [...folders].map(([Target, Source]) => ({ Type: 'bind', Source, Target }) as const)
+  return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: [...others, ...own] } } }
+}
+
+/** Claims room for a copy of the old files, and for the new ones. The signal aborts with the job, or on a full disk. */
+async function claimRoom(components: UpgradeComponents, job: VolumeJob, { bytes }: Upgrade, scratch: string) {
+  const { clock } = components
+  const purpose = 'the upgrade'
+  const newBytes = bytes + Math.min(bytes, LOG_BYTES)
+  using claims = new DisposableStack()
+  const ofBoth = claims.use(await claimSpace(clock, scratch, { bytes: bytes + newBytes, purpose }))
+  await components.makeRoom?.(job.staged.path, newBytes)
+  const ofNew = claims.use(await claimSpace(clock, job.staged.path, { bytes: newBytes, purpose }))
+  return Object.assign(claims.move(), { signal: AbortSignal.any([job.signal, ofBoth.signal, ofNew.signal]) })
+}
+
+/** The old server runs on a copy. So whatever happens here, the volume is as its last task has left it. */
+async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, scratch: string) {
+  const { clock, engine } = components
+  const { staged, signal } = job
+  const copy = join(scratch, 'old')
+  const shared = join(scratch, 'shared')
+  await mkdir(copy)
+  await mkdir(shared)
+  await chmod(shared, 0o777)
+  await copyFolder(upgrade.source, copy, { live: false, since: undefined, clock, signal })
+  await prepareStaged(components, job, upgrade)
+  await using old = await createTemporary(engine, toScriptContainer(upgrade.from, SERVE_OLD, { volume: copy, shared }))
+  await engine.startContainer(old.id)
+  await untilReady(components, old.id, () => lstat(join(shared, READY_FILE)).then(Boolean, () => false), signal)
+  await using fresh = await createTemporary(
+    engine,
+    toScriptContainer(upgrade.to, FILL_NEW, { volume: staged.path, shared }),
+  )
+  await engine.startContainer(fresh.id)
+  const { exitCode } = await engine.wait(fresh.id, 'not-running', signal)
+  if (exitCode !== 0) throw await explainEnd(components, fresh.id, signal)
+}
+
+/** Gives the staged volume all files that are not the database's, and removes those of an interrupted attempt. */
+async function prepareStaged(
+  { clock }: UpgradeComponents,
+  { staged, signal }: VolumeJob,
+  { source, from, to }: Upgrade,
+) {
+  if (from.folder !== '') await copyFolder(source, staged.path, { live: false, since: undefined, clock, signal })
+  await removeWhere(staged.path, (path) => from.folder === '' || isWithin(join('/', path), join('/', from.folder)))
+  if (from.folder !== '') return
+  const { uid, gid } = await lstat(source)
+  await chown(staged.path, uid, gid)
+  await chmod(staged.path, to.folder === '' ? 0o700 : 0o755)
+}
+
+function toScriptContainer(
+  server: Server,
+  script: string,
+  folders: { readonly volume: string; readonly shared: string },
+): CreateOptions {
+  const mounts = new Map([
+    [server.target, folders.volume],
+    [SHARED_FOLDER, folders.shared],
+  ])
+  const { request, ...rest } = isolate(server.container, mounts)
+  const Env = [...(request.Env ?? []).filter((entry) => !entry.startsWith('PGDATA=')), `PGDATA=${server.path}`]
+  const Entrypoint = ['sh', '-c', AS_SERVER_USER, 'sh']
+  const Cmd = ['sh', '-c', script, 'sh', ...server.args]
+  return { ...rest, request: { ...request, Env, Entrypoint, Cmd, Healthcheck: { Test: ['NONE'] } } }
+}
+
+/** Starts the service's own command on the new files. After the exchange, it would be too late to go back. */
+async function tryNewServer(components: UpgradeComponents, { staged, signal }: VolumeJob, server: Server) {
+  const { engine } = components
+  await using container = await createTemporary(
+    engine,
+    isolate(server.container, new Map([[server.target, staged.path]])),
+  )
+  await engine.startContainer(container.id)
+  // The server writes its state into the last line of this file.
+  const isReady = async () => /^ready/m.test(readTextInRoot(staged.path, join('/', server.folder, 'postmaster.pid')))
+  await untilReady(components, container.id, isReady, signal)
+  await untilHealthy(components, container.id, signal)
+  await engine.stopContainer(container.id, { timeoutSeconds: STOP_SECONDS })
+}
+
+/** The time limit of the release ends this wait. @throws failed-precondition `upgrade-failed` if the container ends */
+async function untilReady(
+  components: UpgradeComponents,
+  id: string,
+  isReady: () => Promise<boolean>,
+  signal: AbortSignal,
+) {
+  while (!(await isReady())) {
+    if (!(await components.engine.inspectBriefly(id)).State.Running) throw await explainEnd(components, id, signal)
+    await sleep(components.clock, POLL_MS, signal)
+  }
+}
+
+async function explainEnd({ engine }: UpgradeComponents, id: string, signal: AbortSignal): Promise<Error> {
+  const { ExitCode } = (await engine.inspectBriefly(id)).State
+  const output = await readOutput(engine, id, LAST_LINES, signal)
+  return refuse(output.replaceAll(/\s+/g, ' ') || `a temporary server has ended with code ${ExitCode}`)
+}

@@ -1,0 +1,127 @@
+/** Asks before a release separates a service from its data, or gives a database an image that may harm its files. */
+import type { Mount, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { UPGRADE_DATABASE } from '../../../shared/base/database-upgrades.ts'
+import { listDataMounts } from '../../../shared/service-spec/data-mounts.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
+import type { ReadView } from '../../store/index.ts'
+import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
+import type { IsEmpty } from '../../volumes/index.ts'
+import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
+import type { Draft } from './draft.ts'
+import { sharesData } from './specs.ts'
+import { planUpgrade } from './upgrades.ts'
+
+/** What was true before the planner changed its draft. */
+export interface DataFacts extends Pick<ReleaseRequest, 'confirmed' | 'emptyData' | 'target'> {
+  readonly existing: readonly Service[]
+}
+
+/** Adds the questions. Returns the services with what the user has allowed. */
+export function planData(
+  draft: Draft,
+  facts: DataFacts,
+  services: readonly ReleaseService[],
+): readonly ReleaseService[] {
+  const wantsUpgrade = !draft.isRollback && facts.confirmed.includes(UPGRADE_DATABASE)
+  const planned = services.map((stored) => {
+    // A rollback has the entries of an earlier release.
+    const { leavesData: _consent, upgradedVolumeId: _upgrade, ...entry } = stored
+    const { name, spec, before } = entry
+    const current = facts.existing.find((service) => nameOf(service) === name)
+    if (spec === undefined || (current !== undefined && before === undefined)) return entry
+    const upgradedVolumeId = wantsUpgrade && current ? planUpgrade(draft, current, spec) : undefined
+    const change = { name, spec, isUpgrade: upgradedVolumeId !== undefined }
+    if (!draft.isRollback) askAboutImage(draft, services, change)
+    const old = current ?? findPredecessor(facts, services, spec)
+    const asked = old && askAboutSeparation(draft, facts, old, change)
+    const hasPlaces = draft.writer.view.byName('service', name)[0]?.data !== undefined
+    // Without a question, the consent answers the refusal of a node. One for a folder of dumps gives no database up.
+    const isConfirmed = facts.confirmed.includes(toQuestionId(name)) && asked !== 'other-mounts'
+    const leavesData = hasPlaces && (isConfirmed || insists(facts))
+    return { ...entry, ...(leavesData && { leavesData }), ...(upgradedVolumeId && { upgradedVolumeId }) }
+  })
+  if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
+    draft.warnings.push(
+      '--upgrade-database has no effect, because no service that has run PostgreSQL gets another image',
+    )
+  return planned
+}
+
+interface Change {
+  readonly name: string
+  readonly spec: ServiceSpec
+  readonly isUpgrade: boolean
+}
+
+const toQuestionId = (name: string): string => `other-data:${name}`
+
+const insists = ({ target }: DataFacts): boolean => target?.$case === 'rollback' && target.value.olderDatabases
+
+function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name, spec }: Change): void {
+  const old = services.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))?.before
+  if (old === undefined || returnsToItsFiles(draft.writer.view, spec, old)) return
+  const order = compareImages(spec, old)
+  const start = `${name} would start ${formatImage(spec)} on files that`
+  const risk = 'An older database may refuse such files, or damage them'
+  if (order === 'older') {
+    const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
+    draft.questions.push({ ID: `older-database:${name}`, Text })
+  } else if (order === 'other-repository') {
+    const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
+    draft.questions.push({ ID: `other-database:${name}`, Text })
+  }
+}
+
+/** Returns the service that a new one seems to replace. It is no longer in the file, and has such a database or mount. */
+function findPredecessor({ existing }: DataFacts, services: readonly ReleaseService[], spec: ServiceSpec) {
+  const isDropped = (service: Service): boolean =>
+    services.some((entry) => entry.name === nameOf(service) && (entry.isLeftover || entry.spec === undefined))
+  const database = findServiceDatabase(spec.task)?.database
+  const targets = listDataMounts(spec.task).map(({ target }) => target)
+  const isAlike = ({ spec: old }: Service): boolean =>
+    sharesData(old, spec) ||
+    (database !== undefined && findServiceDatabase(old?.task)?.database === database) ||
+    listDataMounts(old?.task).some(({ target }) => targets.includes(target))
+  const candidates = existing.filter(isDropped).filter(isAlike)
+  return candidates.find((old) => sharesData(old.spec, spec)) ?? candidates[0]
+}
+
+/** Returns what it has asked about: a place that a node has reported, or only other mounts. */
+function askAboutSeparation(
+  draft: Draft,
+  facts: DataFacts,
+  old: Service,
+  change: Change,
+): 'place' | 'other-mounts' | undefined {
+  const { view } = draft.writer
+  const { name, spec } = change
+  const isEmpty: IsEmpty = (nodeId, source) =>
+    facts.emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
+  const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
+  // A rollback gives a database other files only if the user has asked for that with a flag.
+  if (loss !== undefined && draft.isRollback) return undefined
+  const mounts = listLeftMounts(view, old, spec, isEmpty)
+  const folder = findLeftFolder(view, old, spec, isEmpty)
+  const clauses = [
+    ...(loss === undefined ? [] : [`the database ${name} ${loss}`]),
+    ...(mounts.length === 0 ? [] : [`${name} would no longer have ${mounts.map(formatMount).join(', ')}`]),
+    ...(folder
+      ? [`${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}`]
+      : []),
+  ]
+  if (clauses.length === 0) return undefined
+  const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : ''
+  const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${advice}`
+  draft.questions.push({ ID: toQuestionId(name), Text })
+  return loss === undefined && folder === undefined ? 'other-mounts' : 'place'
+}
+
+const UPGRADE_ADVICE =
+  '. To take the data to a new major version of PostgreSQL, do not confirm this, but add --upgrade-database'
+
+const formatMount = ({ source, target }: Mount): string => `the files of ${source} in ${target}`
+
+const mayBeUpgrade = (view: ReadView, old: Service, spec: ServiceSpec): boolean =>
+  imageOf(old.spec) !== imageOf(spec) && listPlaces(view, old).some(({ kind }) => kind === 'postgres')

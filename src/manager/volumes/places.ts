@@ -1,0 +1,123 @@
+/**
+ * Remembers where the nodes have found the data of a service's slots: their databases, and their host folders. Pure.
+ * docs/design/data-guards.md says what follows from these records.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import {
+  UpdateState,
+  type DataPlace,
+  type Node,
+  type Service,
+  type Task,
+  TaskState,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
+import type { PlaceReport } from '../../../proto/gen/volumes.ts'
+import { resolvePath } from '../../shared/base/clean-path.ts'
+import { DATA_PLACES_LEVEL } from '../../shared/base/feature-level.ts'
+import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+import { hasSeveralTasks } from './databases.ts'
+import { expandFor, GLOBAL_SLOT, listVolumeNames, movePolicyOf, nameOfNode, writableMounts } from './mounts.ts'
+import type { VolumeUser } from './mounts.ts'
+
+/** Further places of a service are not recorded. They are part of the service, which is written often. */
+const MAX_PLACES = 32
+const PLAIN_PATH = /^\P{Cc}{0,512}$/u
+
+type Slot = VolumeUser & Pick<Task, 'nodeId'>
+
+const isOfSlot = (place: DataPlace, { slot, nodeId }: Slot): boolean =>
+  place.slot === slot && (slot !== GLOBAL_SLOT || place.nodeId === nodeId)
+
+export const isDatabasePlace = ({ kind }: DataPlace): boolean => kind !== ''
+
+/** Returns the places whose data the user has not removed. */
+export function listPlaces(view: ReadView, service: Service | undefined): readonly DataPlace[] {
+  const { places = [] } = service?.data ?? {}
+  return places.filter(({ volumeId }) => volumeId === '' || view.get('volume', volumeId)?.removing === false)
+}
+
+/** Stores what a node has found in a task that runs there. The node is not trusted. */
+export function recordPlaces(view: WriteView, node: Node, report: PlaceReport): void {
+  const task = view.get('task', report.taskId)
+  const service = view.get('service', task?.serviceId ?? '')
+  if (task?.nodeId !== node.id || service === undefined || isBeingReplaced(task, service)) return
+  if ((view.cluster()?.featureLevel ?? 0) < DATA_PLACES_LEVEL) return
+  const found = report.places.slice(0, MAX_PLACES).flatMap((place) => acceptPlace(view, task, node, place) ?? [])
+  // A task for maintenance runs no server. The slot has had its database all the same.
+  const outlasts = (place: DataPlace): boolean => place.isDeclared && !place.mayLeave && !found.some(isDatabasePlace)
+  const kept = listPlaces(view, service).filter((place) => !isOfSlot(place, task) || outlasts(place))
+  const places = [...kept, ...found]
+    .sort((left, right) => left.slot - right.slot || left.nodeId.localeCompare(right.nodeId))
+    .slice(0, MAX_PLACES)
+  if (!isDeepStrictEqual(places, service.data?.places ?? [])) view.update('service', { ...service, data: { places } })
+  const database = found.find(isDatabasePlace)
+  const volume = view.get('volume', database?.volumeId ?? '')
+  if (volume && !isDeepStrictEqual(volume.database, database)) view.update('volume', { ...volume, database })
+}
+
+/** The report of such a task would take back the permission that its successor has got. */
+function isBeingReplaced(task: Task, { specVersion, updateStatus }: Service): boolean {
+  if (task.desiredState > TaskState.RUNNING) return true
+  const isUpdating = updateStatus?.state === UpdateState.UPDATING || updateStatus?.state === UpdateState.PAUSED
+  return isUpdating && task.specVersion !== specVersion
+}
+
+function acceptPlace(view: ReadView, task: Task, node: Node, place: DataPlace): DataPlace | undefined {
+  const { source, folder, path, kind, version } = place
+  const volumeId = task.volumeIds.find((id) => view.get('volume', id)?.name === source) ?? ''
+  const isMounted = volumeId !== '' || mountsSource(task, node, source)
+  const isKnown = kind === '' || DATABASES.some((database) => database.kind === kind)
+  if (!isMounted || !isKnown || ![source, folder, path, version].every((text) => PLAIN_PATH.test(text)))
+    return undefined
+  return { ...place, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false }
+}
+
+/** Returns a volume's name as it is, and a host folder's path as the engine writes it. */
+export const cleanSource = (source: string): string => (source.startsWith('/') ? resolvePath('/', source) : source)
+
+const mountsSource = (task: VolumeUser, node: Node, wanted: string): boolean =>
+  writableMounts(task.spec).some(({ source }) => cleanSource(expandFor(source, task, nameOfNode(node))) === wanted)
+
+/** Returns the database that the task's slot has had. */
+export function findEarlierDatabase(view: ReadView, task: Slot): DataPlace | undefined {
+  const service = view.get('service', task.serviceId)
+  const place = listPlaces(view, service).find((each) => isDatabasePlace(each) && isOfSlot(each, task))
+  if (place === undefined) return undefined
+  // A member of a database's own cluster gets its data from the others.
+  return {
+    ...place,
+    mayLeave: place.mayLeave || movePolicyOf(service) === 'cache' || needsPeers(place.kind, task.spec),
+  }
+}
+
+/** Returns the host folder to whose node a task returns, as long as that node takes tasks and meets its constraints. */
+export function findHomeFolder(view: ReadView, task: Slot): DataPlace | undefined {
+  const service = view.get('service', task.serviceId)
+  if (service === undefined || task.nodeId !== '' || movePolicyOf(service) === 'cache') return undefined
+  const own = listPlaces(view, service).filter((place) => isOfSlot(place, task) && !place.mayLeave)
+  // Replicas that only write their logs to a folder must still spread.
+  if (hasSeveralTasks(service) && !own.some(isDatabasePlace)) return undefined
+  return own.find((place) => {
+    const node = view.get('node', place.nodeId)
+    if (node === undefined || isDatabasePlace(place)) return false
+    return takesTasks(node) && belongsOn(task.spec, node) && mountsSource(task, node, place.source)
+  })
+}
+
+/** Gives or takes the permission to start without the data. It ends for each slot when its next task runs. */
+export function withPermissionToLeave(service: Service, mayLeave: boolean): Service {
+  if (service.data === undefined) return service
+  return { ...service, data: { places: service.data.places.map((place) => ({ ...place, mayLeave })) } }
+}
+
+/** Gives a new service the database that a removed service has left in its volume, as after `stack rm`. */
+export function withInheritedDatabase(view: ReadView, service: Service): Service {
+  const isAbandoned = ({ claims }: Volume): boolean =>
+    claims.some(({ serviceName }) => view.byName('service', serviceName).length === 0)
+  const volumes = [...listVolumeNames(service)].flatMap((name) => view.byName('volume', name))
+  const place = volumes.find((volume) => volume.database?.slot === 1 && isAbandoned(volume))?.database
+  return place ? { ...service, data: { places: [{ ...place, mayLeave: movePolicyOf(service) === 'empty' }] } } : service
+}

@@ -1,0 +1,108 @@
+/** Tells from which of its data a new spec would separate a service. Pure. */
+import { isDeepStrictEqual } from 'node:util'
+import { MountType, type DataPlace, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { listDataMounts, locateFolder, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import { DATABASES, toServer } from '../../shared/service-spec/databases.ts'
+import { belongsOn } from '../placement/index.ts'
+import { containerOf } from '../service-state.ts'
+import { volumeKeys, type ReadView } from '../store/index.ts'
+import { hostnameOf } from './binding.ts'
+import { describeLostData, runsDatabase } from './databases.ts'
+import { expandFor, isVolumeOf, movePolicyOf, toUser, trackedMounts } from './mounts.ts'
+import { cleanSource, isDatabasePlace, listPlaces } from './places.ts'
+
+/** Returns true if the node has said that it has no files in the volume or host folder. */
+export type IsEmpty = (nodeId: string, source: string) => boolean
+
+/** Returns a clause such as "would start without its data in db", if the service runs a database and would lose it. */
+export function describeLostDatabase(view: ReadView, service: Service, next: ServiceSpec): string | undefined {
+  const places = listPlaces(view, service).filter((place) => isDatabasePlace(place) && !place.mayLeave)
+  // No node has seen its files yet.
+  if (places.length === 0) return runsDatabase(view, service) ? describeLostData(service.spec, next) : undefined
+  const lost = places.find((place) => !findsDatabase(view, service, next, place))
+  if (lost === undefined) return undefined
+  const isMounted = listDataMounts(next.task).some((mount) => isSourceOf(view, service, mount, lost))
+  const reason = isMounted ? ", because the mount or the server's folder has another path" : ''
+  return `would start without its data in ${lost.source}${reason}`
+}
+
+/** The image may name another folder too. Only the node sees that. */
+function findsDatabase(view: ReadView, service: Service, next: ServiceSpec, place: DataPlace): boolean {
+  const before = listServerFolders(service.spec, place)
+  const after = listServerFolders(next, place)
+  const paths = isDeepStrictEqual(before, after) ? [place.path] : after
+  return paths.some((path) => {
+    const found = locateFolder(next.task, expandIn(view, service, path, place))
+    if (found === undefined || !isSourceOf(view, service, found.mount, place)) return false
+    return expandIn(view, service, found.below, place) === place.folder
+  })
+}
+
+function listServerFolders(spec: ServiceSpec | undefined, { kind }: DataPlace): readonly string[] {
+  const database = DATABASES.find((each) => each.kind === kind)
+  const container = containerOf(spec)
+  if (database === undefined || container === undefined) return []
+  return toServer(database, container, [[...container.command, ...container.args].join(' ')]).folders
+}
+
+const expandIn = (view: ReadView, service: Service, text: string, { slot, nodeId }: DataPlace): string =>
+  expandFor(text, toUser(service, slot), { nodeId, hostname: hostnameOf(view, nodeId) })
+
+function isSourceOf(view: ReadView, service: Service, { source }: Mount, place: DataPlace): boolean {
+  const volume = view.get('volume', place.volumeId)
+  if (volume !== undefined) return isVolumeOf(source, toUser(service, place.slot), volume)
+  return cleanSource(expandIn(view, service, source, place)) === place.source
+}
+
+/** Returns the mounts that may have files, and that `next` lacks or has at another path. Leaves out that of a database. */
+export function listLeftMounts(
+  view: ReadView,
+  service: Service,
+  next: ServiceSpec,
+  isEmpty: IsEmpty,
+): readonly Mount[] {
+  if (movePolicyOf(service) === 'cache') return []
+  const kept = new Set(containerOf(next)?.mounts.map(toMountKey))
+  const databases = listPlaces(view, service).filter(isDatabasePlace)
+  return listDataMounts(service.spec?.task)
+    .filter((mount) => !kept.has(toMountKey(mount)))
+    .filter((mount) => !databases.some((place) => isSourceOf(view, service, mount, place)))
+    .filter((mount) => mayHaveFiles(view, service, mount, isEmpty))
+}
+
+function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: IsEmpty): boolean {
+  const { source } = mount
+  if (mount.type === MountType.BIND) {
+    const users = [...view.tasks({ serviceId: service.id }), ...listPlaces(view, service)]
+    return users.some(({ nodeId }) => view.get('node', nodeId) !== undefined && !isEmpty(nodeId, source))
+  }
+  // No node looks into the volume of a file server or a plugin.
+  if (!trackedMounts(service.spec?.task).includes(mount)) return true
+  const name = service.spec?.annotations?.name ?? ''
+  const claimed = view.byName('volume', volumeKeys.service(name))
+  const volumes = source.includes('{{') ? claimed : claimed.filter((volume) => volume.name === source)
+  return volumes.some(({ nodeId }) => !isEmpty(nodeId, source))
+}
+
+/** Returns a host folder with files whose node `next` excludes, or to whose node it no longer ties the service. */
+export function findLeftFolder(
+  view: ReadView,
+  service: Service,
+  next: ServiceSpec,
+  isEmpty: IsEmpty,
+): DataPlace | undefined {
+  const before = service.spec?.task
+  if (
+    movePolicyOf(service) === 'cache' ||
+    isDeepStrictEqual(before?.placement?.constraints, next.task?.placement?.constraints)
+  )
+    return undefined
+  const listNodes = (spec: ServiceSpec['task']) =>
+    [...view.list('node')].filter((node) => belongsOn(spec, node)).map(({ id }) => id)
+  const earlierNodes = listNodes(before)
+  const laterNodes = listNodes(next.task)
+  const isUnpinned = earlierNodes.length === 1 && laterNodes.length > 1
+  return listPlaces(view, service)
+    .filter((place) => !isDatabasePlace(place) && !isEmpty(place.nodeId, place.source))
+    .find(({ nodeId }) => earlierNodes.includes(nodeId) && (isUnpinned || !laterNodes.includes(nodeId)))
+}
