@@ -4269,6 +4269,7 @@ components:
             - secret
             - config
             - volume
+            - restore point
         Name:
           type: string
         Effect:
@@ -4494,6 +4495,11 @@ components:
             - remove
             - watch
             - revert
+            - point
+            - stage
+            - stop
+            - exchange
+            - start
         Name:
           type: string
           description: The service; empty for a step of the whole stack.
@@ -4630,6 +4636,10 @@ components:
           format: int64
         OlderDatabases:
           description: Whether known databases get the images of that release too. By default, they never get an older one.
+          type: boolean
+        Data:
+          description: "Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the
+            last deployment."
           type: boolean
       description: Has either `Services`, with the rest of the stack, or `RollbackTo`.
     Series:

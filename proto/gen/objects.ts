@@ -143,6 +143,13 @@ export const StepKind = {
   REMOVE: 5,
   WATCH: 6,
   REVERT: 7,
+  /** POINT - Makes `Release.points`. It belongs to no phase: the steps that need a point wait for it. */
+  POINT: 8,
+  /** STAGE - The steps of a rollback with data, in their order. */
+  STAGE: 9,
+  STOP: 10,
+  EXCHANGE: 11,
+  START: 12,
 } as const;
 
 export type StepKind = typeof StepKind[keyof typeof StepKind];
@@ -156,6 +163,11 @@ export namespace StepKind {
   export type REMOVE = typeof StepKind.REMOVE;
   export type WATCH = typeof StepKind.WATCH;
   export type REVERT = typeof StepKind.REVERT;
+  export type POINT = typeof StepKind.POINT;
+  export type STAGE = typeof StepKind.STAGE;
+  export type STOP = typeof StepKind.STOP;
+  export type EXCHANGE = typeof StepKind.EXCHANGE;
+  export type START = typeof StepKind.START;
 }
 
 export const StepState = { PENDING: 0, RUNNING: 1, DONE: 2, FAILED: 3, SKIPPED: 4 } as const;
@@ -852,6 +864,10 @@ export interface Service {
   readonly awaitsPorts?:
     | boolean
     | undefined;
+  /** A release keeps it without tasks while it exchanges the stack's data. This ends with that release at the latest. */
+  readonly suspended?:
+    | boolean
+    | undefined;
   /** Where its nodes have found its data. It is absent in older services, as a list could not be. */
   readonly data?: Service_Data | undefined;
 }
@@ -933,7 +949,33 @@ export interface Release {
   /** The images without a registry that no node has any more. */
   readonly lostImages: readonly string[];
   /** The `ReleaseCause` (src/shared/causes/releases.ts) from which `error` was made. Absent before feature level 8. */
-  readonly causeJson?: string | undefined;
+  readonly causeJson?:
+    | string
+    | undefined;
+  /** One for each volume that the release may change. */
+  readonly points: readonly ReleasePoint[];
+  /** Only for a rollback with data: the points to which the volumes return, and the id of that operation. */
+  readonly restored: readonly RestorePoint[];
+  readonly restoreId?: string | undefined;
+}
+
+/** The data of one volume before a release. It is open while it has neither `point` nor `failure`. */
+export interface ReleasePoint {
+  /** That of the order, and of the point. */
+  readonly id: string;
+  readonly volumeId: string;
+  readonly volumeName: string;
+  /** The database that gets another image; "" for a point before the migrations. */
+  readonly database: string;
+  /** The release fails without it. */
+  readonly required: boolean;
+  /** What the release has ordered last. */
+  readonly goal?: PointGoal | undefined;
+  readonly point?:
+    | RestorePoint
+    | undefined;
+  /** Why there is no point, as a clause. */
+  readonly failure: string;
 }
 
 export interface ReleaseStep {
@@ -1626,6 +1668,8 @@ export interface VolumeOperation {
   /** The owner is lost or has no data, so STOPPING does not wait for it. */
   readonly fenced: boolean;
   readonly startedAtMs: number;
+  /** This release decides when the tasks stop, and commits. The operation ends if the release fails. */
+  readonly releaseId?: string | undefined;
   readonly kind?:
     | { readonly $case: "move"; readonly value: VolumeOperation_Move }
     | { readonly $case: "restore"; readonly value: BackupChoice }
@@ -6898,6 +6942,7 @@ function createBaseService(): Service {
     keepsSharing: undefined,
     startFirstVersion: undefined,
     awaitsPorts: undefined,
+    suspended: undefined,
     data: undefined,
   };
 }
@@ -6951,6 +6996,9 @@ export const Service = {
     }
     if (message.awaitsPorts !== undefined) {
       writer.uint32(320).bool(message.awaitsPorts);
+    }
+    if (message.suspended !== undefined) {
+      writer.uint32(560).bool(message.suspended);
     }
     if (message.data !== undefined) {
       Service_Data.encode(message.data, writer.uint32(642).fork()).ldelim();
@@ -7077,6 +7125,13 @@ export const Service = {
 
           message.awaitsPorts = reader.bool();
           continue;
+        case 70:
+          if (tag !== 560) {
+            break;
+          }
+
+          message.suspended = reader.bool();
+          continue;
         case 80:
           if (tag !== 642) {
             break;
@@ -7130,6 +7185,7 @@ export const Service = {
     message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
+    message.suspended = object.suspended ?? undefined;
     message.data = (object.data !== undefined && object.data !== null)
       ? Service_Data.fromPartial(object.data)
       : undefined;
@@ -7518,6 +7574,9 @@ function createBaseRelease(): Release {
     steps: [],
     lostImages: [],
     causeJson: undefined,
+    points: [],
+    restored: [],
+    restoreId: undefined,
   };
 }
 
@@ -7585,6 +7644,15 @@ export const Release = {
     }
     if (message.causeJson !== undefined) {
       writer.uint32(482).string(message.causeJson);
+    }
+    for (const v of message.points) {
+      ReleasePoint.encode(v!, writer.uint32(570).fork()).ldelim();
+    }
+    for (const v of message.restored) {
+      RestorePoint.encode(v!, writer.uint32(578).fork()).ldelim();
+    }
+    if (message.restoreId !== undefined) {
+      writer.uint32(586).string(message.restoreId);
     }
     return writer;
   },
@@ -7743,6 +7811,27 @@ export const Release = {
 
           message.causeJson = reader.string();
           continue;
+        case 71:
+          if (tag !== 570) {
+            break;
+          }
+
+          message.points.push(ReleasePoint.decode(reader, reader.uint32()));
+          continue;
+        case 72:
+          if (tag !== 578) {
+            break;
+          }
+
+          message.restored.push(RestorePoint.decode(reader, reader.uint32()));
+          continue;
+        case 73:
+          if (tag !== 586) {
+            break;
+          }
+
+          message.restoreId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7778,6 +7867,142 @@ export const Release = {
     message.steps = object.steps?.map((e) => ReleaseStep.fromPartial(e)) || [];
     message.lostImages = object.lostImages?.map((e) => e) || [];
     message.causeJson = object.causeJson ?? undefined;
+    message.points = object.points?.map((e) => ReleasePoint.fromPartial(e)) || [];
+    message.restored = object.restored?.map((e) => RestorePoint.fromPartial(e)) || [];
+    message.restoreId = object.restoreId ?? undefined;
+    return message;
+  },
+};
+
+function createBaseReleasePoint(): ReleasePoint {
+  return {
+    id: "",
+    volumeId: "",
+    volumeName: "",
+    database: "",
+    required: false,
+    goal: undefined,
+    point: undefined,
+    failure: "",
+  };
+}
+
+export const ReleasePoint = {
+  encode(message: ReleasePoint, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.volumeId !== "") {
+      writer.uint32(18).string(message.volumeId);
+    }
+    if (message.volumeName !== "") {
+      writer.uint32(26).string(message.volumeName);
+    }
+    if (message.database !== "") {
+      writer.uint32(34).string(message.database);
+    }
+    if (message.required !== false) {
+      writer.uint32(40).bool(message.required);
+    }
+    if (message.goal !== undefined) {
+      writer.uint32(48).int32(message.goal);
+    }
+    if (message.point !== undefined) {
+      RestorePoint.encode(message.point, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.failure !== "") {
+      writer.uint32(66).string(message.failure);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleasePoint {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleasePoint() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.volumeId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.volumeName = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.database = reader.string();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.required = reader.bool();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.goal = reader.int32() as any;
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.point = RestorePoint.decode(reader, reader.uint32());
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.failure = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleasePoint>): ReleasePoint {
+    return ReleasePoint.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleasePoint>): ReleasePoint {
+    const message = createBaseReleasePoint() as any;
+    message.id = object.id ?? "";
+    message.volumeId = object.volumeId ?? "";
+    message.volumeName = object.volumeName ?? "";
+    message.database = object.database ?? "";
+    message.required = object.required ?? false;
+    message.goal = object.goal ?? undefined;
+    message.point = (object.point !== undefined && object.point !== null)
+      ? RestorePoint.fromPartial(object.point)
+      : undefined;
+    message.failure = object.failure ?? "";
     return message;
   },
 };
@@ -13280,6 +13505,7 @@ function createBaseVolumeOperation(): VolumeOperation {
     keepAs: "",
     fenced: false,
     startedAtMs: 0,
+    releaseId: undefined,
     kind: undefined,
   };
 }
@@ -13315,6 +13541,9 @@ export const VolumeOperation = {
     }
     if (message.startedAtMs !== 0) {
       writer.uint32(160).int64(message.startedAtMs);
+    }
+    if (message.releaseId !== undefined) {
+      writer.uint32(562).string(message.releaseId);
     }
     switch (message.kind?.$case) {
       case "move":
@@ -13419,6 +13648,13 @@ export const VolumeOperation = {
 
           message.startedAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 70:
+          if (tag !== 562) {
+            break;
+          }
+
+          message.releaseId = reader.string();
+          continue;
         case 10:
           if (tag !== 82) {
             break;
@@ -13494,6 +13730,7 @@ export const VolumeOperation = {
     message.keepAs = object.keepAs ?? "";
     message.fenced = object.fenced ?? false;
     message.startedAtMs = object.startedAtMs ?? 0;
+    message.releaseId = object.releaseId ?? undefined;
     if (object.kind?.$case === "move" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "move", value: VolumeOperation_Move.fromPartial(object.kind.value) };
     }

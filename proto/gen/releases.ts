@@ -82,6 +82,8 @@ export interface RollbackTarget {
   readonly number: number;
   /** Databases get the image of that release too, even if it is older than the one that has opened their files. */
   readonly olderDatabases: boolean;
+  /** The volumes return to their restore points too. */
+  readonly data: boolean;
 }
 
 export interface ReleaseSelector {
@@ -599,7 +601,7 @@ export const WantedStack = {
 };
 
 function createBaseRollbackTarget(): RollbackTarget {
-  return { number: 0, olderDatabases: false };
+  return { number: 0, olderDatabases: false, data: false };
 }
 
 export const RollbackTarget = {
@@ -609,6 +611,9 @@ export const RollbackTarget = {
     }
     if (message.olderDatabases !== false) {
       writer.uint32(16).bool(message.olderDatabases);
+    }
+    if (message.data !== false) {
+      writer.uint32(24).bool(message.data);
     }
     return writer;
   },
@@ -634,6 +639,13 @@ export const RollbackTarget = {
 
           message.olderDatabases = reader.bool();
           continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.data = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -650,6 +662,7 @@ export const RollbackTarget = {
     const message = createBaseRollbackTarget() as any;
     message.number = object.number ?? 0;
     message.olderDatabases = object.olderDatabases ?? false;
+    message.data = object.data ?? false;
     return message;
   },
 };

@@ -10,16 +10,17 @@ import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
 /**
- * Returns the mode in which the service runs. It is the mode of the spec, with two exceptions: the autoscaler sets the
- * number of replicas, and swarm-cronjob's labels turn a replicated or global service into a job.
+ * Returns the mode in which the service runs. It is the mode of the spec, with three exceptions: the autoscaler sets the
+ * number of replicas, a suspended service has none, and swarm-cronjob's labels turn a replicated or global service into a job.
  */
-export function effectiveMode({ spec, scaling, schedule, jobStatus }: Service): ServiceMode['mode'] {
+export function effectiveMode({ spec, scaling, schedule, jobStatus, suspended }: Service): ServiceMode['mode'] {
   const mode = spec?.mode?.mode
   const isCronJob = schedule !== undefined && jobStatus !== undefined
   if (mode?.$case === 'global' && isCronJob) return { $case: 'globalJob', value: {} }
   if (mode?.$case !== 'replicated') return mode
   if (isCronJob)
     return { $case: 'replicatedJob', value: { maxConcurrent: schedule.tasks, totalCompletions: schedule.tasks } }
+  if (suspended === true) return { $case: 'replicated', value: { replicas: 0 } }
   return scaling === undefined ? mode : { $case: 'replicated', value: { replicas: scaling.replicas } }
 }
 

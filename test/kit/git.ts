@@ -82,10 +82,15 @@ export class GitScene implements AsyncDisposable {
     this.users = new TestUsers(cluster, this.host)
   }
 
-  /** All hosts are managers. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
-  static async start(name: string, hosts: readonly string[] = ['m1']): Promise<GitScene> {
-    const cluster = await TestCluster.start({ name, hosts })
+  /** All `hosts` are managers, and `spare` ones are in no cluster. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
+  static async start(
+    name: string,
+    hosts: readonly string[] = ['m1'],
+    spare: readonly string[] = [],
+  ): Promise<GitScene> {
+    const cluster = await TestCluster.start({ name, hosts: [...hosts, ...spare] })
     await Promise.all([cluster.formSwarm(hosts), cluster.importDemoImage('base:1')])
+    for (const each of spare) await cluster.host(each).docker('swarm', 'leave')
     const scene = await GitScene.attach(cluster)
     await scene.run('essaim http enable')
     return scene

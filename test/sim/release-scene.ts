@@ -27,7 +27,7 @@ import type { ReadView, WriteView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import type { Method } from './cluster-manager.ts'
 import { ClusterScene } from './cluster-scene.ts'
-import { SimWorker } from './cluster-worker.ts'
+import { SimWorker, type WorkerContext } from './cluster-worker.ts'
 
 export interface ServiceSketch {
   /** Default: `app:1`. */
@@ -44,6 +44,8 @@ export interface ServiceSketch {
   readonly host?: string
   /** A host folder that it writes to. */
   readonly folder?: string
+  /** A named volume that it writes to, with its full name. The scene needs workers that have volumes. */
+  readonly volume?: string
   readonly secret?: string
   readonly config?: string
   /** Default: `default`. */
@@ -93,7 +95,10 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     args: sketch.args ?? [],
     registryAuth: sketch.login ?? '',
     env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
-    mounts: folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : [],
+    mounts: [
+      ...(folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : []),
+      ...(sketch.volume ? [{ type: MountType.VOLUME, source: sketch.volume, target: '/var/lib/postgresql/data' }] : []),
+    ],
     secrets: files(sketch.secret),
     configs: files(sketch.config),
   }
@@ -164,6 +169,8 @@ export function toRequest({
 export const toRollback = (number: number, olderDatabases = false): ReleaseRequest =>
   ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number, olderDatabases } } })
 
+type CreateWorker = (around: WorkerContext, nodeId: string) => SimWorker
+
 export class ReleaseScene {
   readonly checkers = new ClusterCheckers()
   readonly cluster: ClusterScene
@@ -173,19 +180,19 @@ export class ReleaseScene {
   /** Who makes the calls. */
   caller: Caller = { kind: 'local' }
 
-  constructor(seed: number) {
+  constructor(seed: number, createWorker: CreateWorker = (around, nodeId) => new SimWorker(around, nodeId)) {
     this.cluster = new ClusterScene(seed, this.checkers, undefined, (around, nodeId) => {
       const onStart = (worker: SimWorker, taskId: string): void => {
         around.onStart(worker, taskId)
         this.#runProgram(worker, taskId)
       }
-      return new SimWorker({ ...around, onStart }, nodeId)
+      return createWorker({ ...around, onStart }, nodeId)
     })
   }
 
   /** Starts one manager and the workers. */
-  static async start(seed = 1): Promise<ReleaseScene> {
-    const scene = new ReleaseScene(seed)
+  static async start(seed = 1, createWorker?: CreateWorker): Promise<ReleaseScene> {
+    const scene = new ReleaseScene(seed, createWorker)
     await scene.cluster.found()
     for (const worker of scene.cluster.workers) {
       await scene.cluster.createNode(worker.nodeId, NodeRole.WORKER)

@@ -130,7 +130,7 @@ export async function toReleaseRequest(
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
   if (sent.RollbackTo !== undefined) {
-    const value = { number: sent.RollbackTo, olderDatabases: sent.OlderDatabases === true }
+    const value = { number: sent.RollbackTo, olderDatabases: sent.OlderDatabases === true, data: sent.Data === true }
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
     return { ...options, emptyData, target: { $case: 'rollback', value }, warnings: [] }
   }

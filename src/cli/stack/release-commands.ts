@@ -1,4 +1,5 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
+import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
@@ -6,6 +7,7 @@ import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
+import { NO_PROMPT } from '../shared-options.ts'
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
@@ -78,6 +80,8 @@ const rollback: CommandSpec = {
   options: [
     ...START_OPTIONS,
     CONFIRM,
+    { flags: '--data', help: 'Also return the volumes to their restore points; the present data is kept' },
+    NO_PROMPT,
     { flags: '--dry-run', help: 'Only show what would change' },
     { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, which may damage data' },
   ],
@@ -85,6 +89,7 @@ const rollback: CommandSpec = {
     const request: RollbackRequest = {
       RollbackTo: number === undefined ? 0 : parseNumber(number),
       OlderDatabases: options['olderDatabases'] === true,
+      ...(options['data'] === true && { Data: true }),
     }
     if (options['dryRun'] !== true) return release(cli, { stack, request }, options)
     await showPlan(cli, stack, request)
@@ -185,13 +190,25 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
   const Confirmed = readConsents(options)
   const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed })
   const answers = await answerQuestions(cli, plan, Confirmed)
+  const consent = options['data'] === true ? await confirmOlderData(cli, plan, options) : {}
   await upload?.()
-  const started = await submit(cli, stack, { ...request, ...limit, ...answers })
+  const started = await submit(cli, stack, { ...request, ...limit, ...answers, ...consent })
   if (plan.Changes.length === 0 && !isInProgress(started)) {
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
   }
   return showRelease(cli, started, options)
+}
+
+/** Asks only at a terminal, because the replaced data is kept. @throws failed-precondition `unconfirmed`, `feature-level` */
+async function confirmOlderData(cli: Cli, plan: ReleasePlan, options: OptionValues): Promise<ReleaseOptions> {
+  // An earlier version ignores the field, and would take only the code back.
+  if (!restoresData(plan))
+    throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
+  const question = `${formatChanges(plan.Changes)}The stack will no longer have what was written since then. Continue?`
+  if (cli.stdin.isTTY && options['force'] !== true && !(await confirmed(cli, question)))
+    throw failedPrecondition('unconfirmed', 'Nothing was changed')
+  return { PlanDigest: plan.Digest }
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {

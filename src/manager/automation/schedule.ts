@@ -68,7 +68,7 @@ function wasSetBack({ plannedAtMs, nextRunMs }: ScheduleStatus, times: Times, no
 function maybeRun(service: Scheduled, { overlap }: SchedulePolicy, view: ReadView, nowMs: number): Service {
   const { jobStatus, spec } = service
   const limit = { skip: 1, allow: MAX_RUNS_AT_ONCE, replace: Infinity }[overlap]
-  if (isUpdating(service) || unfinishedRuns(service, view).size >= limit)
+  if (service.suspended === true || isUpdating(service) || unfinishedRuns(service, view).size >= limit)
     return withSchedule(service, { lastSkipMs: nowMs })
   const started = withSchedule(service, { lastRunMs: nowMs, running: jobStatus !== undefined })
   if (jobStatus) return { ...started, jobStatus: { iteration: jobStatus.iteration + 1, lastExecutionMs: nowMs } }

@@ -118,7 +118,8 @@ class ServiceLoop extends RoundLoop {
     const earlier = previous?.jobStatus
     const iterated = job?.iteration !== earlier?.iteration || job?.stopped !== earlier?.stopped
     const rerouted = service.endpoint?.routed !== previous?.endpoint?.routed
-    if (previous === undefined || service.specVersion !== previous.specVersion || iterated || rerouted)
+    const switched = service.suspended !== previous?.suspended
+    if (previous === undefined || service.specVersion !== previous.specVersion || iterated || rerouted || switched)
       this.#reread(service.id)
     else this.#queue.add(service.id)
   }

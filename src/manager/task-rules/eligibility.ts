@@ -16,6 +16,7 @@ export type Eligibility =
 /** Returns whether a global service may run on the node. */
 export function eligibility(service: Service, node: Node | undefined): Eligibility {
   if (node === undefined || isLost(node)) return 'lost'
+  if (service.suspended === true) return 'excludes'
   if (isDrained(node) || node.eviction?.global || !belongsOn(service.spec?.task, node)) return 'excludes'
   return takesTasks(node) ? 'takes' : 'keeps'
 }

@@ -14,7 +14,14 @@ export { findVolume } from './find.ts'
 export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
 export { abortOperation } from './operations.ts'
 export { POINTS_LABEL } from './origin.ts'
-export { endPointOrder, findPointObstacle, followPoint, orderPoint, type PointProgress } from './points.ts'
+export {
+  endPointOrder,
+  findPointObstacle,
+  followPoint,
+  orderPoint,
+  type PointObstacle,
+  type PointProgress,
+} from './points.ts'
 export { findEarlierDatabase, listPlaces, withInheritedDatabase, withPermissionToLeave } from './places.ts'
 export { describeLostDatabase, findLeftFolder, listLeftMounts, type IsEmpty } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'

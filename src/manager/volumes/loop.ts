@@ -10,7 +10,7 @@ import { volumeKeys, type Change, type ReadView, type Store, type WriteView } fr
 import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from './mounts.ts'
 import { groupOf, needsMove, planMove, startMove } from './moves.ts'
 import { abortOperation, commitOperation, enterPhase, volumesOfOperation } from './operations.ts'
-import { decidePhase } from './phases.ts'
+import { decideOwnPhase } from './phases.ts'
 import { computeOrigin } from './origin.ts'
 import { hasAbandonedOrder } from './points.ts'
 
@@ -90,7 +90,7 @@ export class VolumeLoop extends RoundLoop {
   #advance(view: WriteView, { operation, name }: Volume): void {
     if (operation === undefined) return
     const { clock, logger } = this.#components
-    const step = decidePhase(view, operation, volumesOfOperation(view, operation.id))
+    const step = decideOwnPhase(view, operation, volumesOfOperation(view, operation.id))
     if (step.type === 'wait') return
     logger.info({ volume: name, operation: operation.kind?.$case, ...step }, 'an operation on a volume takes a step')
     if (step.type === 'enter') enterPhase(view, operation.id, step.phase)

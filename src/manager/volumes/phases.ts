@@ -44,6 +44,15 @@ export function decidePhase(view: ReadView, operation: VolumeOperation, volumes:
   }
 }
 
+/** Like `decidePhase`, but leaves it to a release to stop the tasks of its own operation, and to commit that. */
+export function decideOwnPhase(view: ReadView, operation: VolumeOperation, volumes: readonly Volume[]): PhaseStep {
+  const step = decidePhase(view, operation, volumes)
+  if (operation.releaseId === undefined || step.type === 'abort') return step
+  if (view.get('release', operation.releaseId)?.state !== ReleaseState.RUNNING)
+    return { type: 'abort', reason: 'its release has ended', cancelled: true }
+  return operation.phase === OperationPhase.STOPPING ? step : { type: 'wait' }
+}
+
 /** A restore can replace a lost volume, which nobody can lock, together with one that is in use. */
 const isOutOfUse = ({ operation }: Volume): boolean => operation?.done === true || operation?.fenced === true
 

@@ -9,6 +9,11 @@ const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
   update: (name) => `Deploy ${name}`,
   remove: (name) => `Remove ${name || 'what is not in the file'}`,
   watch: () => 'Watch the new tasks',
+  point: () => 'Make the restore points',
+  stage: () => 'Prepare the earlier data',
+  stop: (name) => `Stop ${name}`,
+  exchange: () => 'Exchange the data',
+  start: (name) => `Start ${name}`,
   revert: (name) => `Roll back ${name || 'the services'}`,
 }
 
@@ -44,5 +49,10 @@ export function summarizeChanges({ Stack, Changes, RollbackTo }: Release): strin
   })
   const shown = names.length > NAMED_CHANGES + 1 ? names.slice(0, NAMED_CHANGES) : names
   const list = shown.join(', ') + (shown === names ? '' : ` and ${names.length - NAMED_CHANGES} more`)
-  return RollbackTo === undefined ? list : `back to ${RollbackTo}: ${list}`
+  return RollbackTo === undefined
+    ? list
+    : `back to ${RollbackTo}${restoresData({ Changes }) ? ' with data' : ''}: ${list}`
 }
+
+export const restoresData = ({ Changes }: Pick<Release, 'Changes'>): boolean =>
+  Changes.some(({ Kind, Action }) => Kind === 'volume' && Action === 'update')

@@ -41,14 +41,15 @@ export type ReleaseCause =
   | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
   | Cause<'build-failed' | 'upgrade-failed', OfService & Quoting>
   | Cause<'change-refused', OfService & Quoting & { readonly errorCode: string }>
-  | Cause<'images-failed' | 'copy-failed' | 'internal-error', Quoting>
+  | Cause<'images-failed' | 'copy-failed' | 'restore-failed' | 'internal-error', Quoting>
+  | Cause<'no-restore-point', Quoting & { readonly volume: string }>
   /** `service` and `progress` are those of the open step. Both may be ''. */
   | Cause<'timed-out', OfService & { readonly limitMs: number; readonly progress: string }>
   /** `user` is '' for the local socket. */
   | Cause<'cancelled', { readonly user: string }>
   | Cause<'service-changed', OfService & { readonly user: string }>
   | Cause<'service-removed', OfService>
-  | Cause<'network-removed' | 'superseded'>
+  | Cause<'network-removed' | 'superseded' | 'cluster-restored'>
 
 const CANCELLATIONS: readonly ReleaseCause['code'][] = [
   'cancelled',
@@ -56,6 +57,7 @@ const CANCELLATIONS: readonly ReleaseCause['code'][] = [
   'service-removed',
   'network-removed',
   'superseded',
+  'cluster-restored',
 ]
 
 /** Returns true if somebody has stopped the release, so that its content is not to blame. */
@@ -115,6 +117,12 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return cause.quote ?? 'its images could not be brought to the nodes'
     case 'copy-failed':
       return cause.quote ?? 'its volumes could not be copied'
+    case 'restore-failed':
+      return `no volume was changed, because the data could not be restored${cause.quote ? `: ${cause.quote}` : ''}`
+    case 'no-restore-point':
+      return `volume ${cause.volume} did not get its required restore point${cause.quote ? `: ${cause.quote}` : ''}`
+    case 'cluster-restored':
+      return 'the cluster was restored from a backup that was made during the release'
     case 'internal-error':
       return cause.quote ?? 'one of its steps could not be stored'
     case 'timed-out': {

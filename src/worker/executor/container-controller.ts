@@ -5,6 +5,7 @@ import { TaskState, type PortConfig, type Task, type Volume } from '../../../pro
 import type { Clock } from '../../shared/base/clock.ts'
 import { EssaimError, explainError, hasClass, hasCode, notFound, unavailable } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../shared/base/tcp-listeners.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
@@ -85,6 +86,8 @@ export interface ControllerComponents {
 
 const NEVER_STARTED = '0001-01-01'
 const DEFAULT_GRACE_NS = 10e9
+/** As the engine reports it for a container that has ended with its machine. */
+const EXIT_UNKNOWN = 255
 const UNHEALTHY = 'dockerexec: unhealthy container'
 
 export function containerController(components: ControllerComponents, task: () => Task): TaskController {
@@ -247,6 +250,11 @@ class ContainerController {
     })
   }
 
+  /** Returns true if the container was gone when the daemon started. A power cut can take its record, which is not synced. */
+  async #isLost(): Promise<boolean> {
+    return this.#id === undefined && (await this.#inspectBriefly()) === undefined
+  }
+
   async #existing(): Promise<BriefInspect> {
     const container = await this.#inspectBriefly()
     if (container === undefined)
@@ -305,6 +313,7 @@ class ContainerController {
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {
+    if (await this.#isLost()) return { exitCode: EXIT_UNKNOWN, error: NODE_WENT_DOWN }
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     const ended = new AbortController()

@@ -1,4 +1,5 @@
 /** The releases of a stack: what is happening now, what each one has changed, and the way back. */
+import { useState } from 'preact/hooks'
 import { describeStep, formatUser, summarizeChanges } from '../../../../src/shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseStep } from '../../../../src/shared/api-types/releases.ts'
 import { api } from '../../api.ts'
@@ -33,6 +34,8 @@ function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
   const showAction = (release: Release) =>
     release === all[0] && release === current ? (
       <span class="muted">Current</span>
+    ) : release.LostImages ? (
+      <span class="muted">Cannot return: an image is lost</span>
     ) : (
       release.State === 'complete' &&
       !all.some(isInProgress) && (
@@ -206,14 +209,25 @@ function Dialogs({ stack, running }: { readonly stack: string; readonly running:
         <p>The services that it has changed go back. Migrations that have run stay.</p>
       </ui.ActionDialog>
     )
-  if (action !== 'rollback') return null
+  return action === 'rollback' ? <RollbackDialog stack={stack} target={target} /> : null
+}
+
+function RollbackDialog({ stack, target }: { readonly stack: string; readonly target: string }) {
+  const [withData, setWithData] = useState(false)
+  const choice = (
+    <label class="row deploy-prune">
+      <input type="checkbox" checked={withData} onChange={() => setWithData(!withData)} />
+      Take the data back too
+    </label>
+  )
   return (
     <ReviewDialog
+      choices={choice}
       stack={stack}
       title={`Roll ${stack} back${target && ` to release ${target}`}`}
       confirm="Roll back"
-      command={['essaim', 'stack', 'rollback', stack, ...(target ? [target] : [])]}
-      propose={async () => ({ request: { RollbackTo: Number(target) }, warnings: [] })}
+      command={['essaim', 'stack', 'rollback', ...(withData ? ['--data'] : []), stack, ...(target ? [target] : [])]}
+      propose={async () => ({ request: { RollbackTo: Number(target), Data: withData }, warnings: [] })}
     />
   )
 }

@@ -1,5 +1,7 @@
 /** The dialog that shows the plan of a deployment or a rollback, and then starts exactly that plan. */
-import { useEffect, useState } from 'preact/hooks'
+import type { ComponentChildren } from 'preact'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
 import type { ReleasePlan, ReleaseRequest, RollbackRequest } from '../../../../src/shared/api-types/releases.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
@@ -19,6 +21,8 @@ interface ReviewProps {
   readonly confirm: string
   readonly command: readonly string[]
   readonly propose: () => Promise<Proposal>
+  /** Inputs that change the command, and so the plan. */
+  readonly choices?: ComponentChildren
   readonly onStarted?: () => void
 }
 
@@ -27,19 +31,26 @@ type Review = Proposal & { readonly plan: ReleasePlan }
 /** The status with which the cluster refuses a plan that is no longer the same, or a second release. */
 const CONFLICT = 409
 
-export function ReviewDialog({ stack, propose, onStarted, ...dialog }: ReviewProps) {
+export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: ReviewProps) {
   const [live, setLive] = useState<Live<Review>>({})
   const [confirmed, setConfirmed] = useState<readonly string[]>([])
+  const reviews = useRef(0)
   const review = async (): Promise<void> => {
+    const own = (reviews.current += 1)
+    // The plan of an earlier choice may arrive last.
+    const show = (result: Live<Review>): void => {
+      if (own === reviews.current) setLive(result)
+    }
+    show({})
     try {
       const proposal = await propose()
       const plan = await api.call('POST /stacks/{name}/plan', { params: { name: stack }, body: proposal.request })
-      setLive({ data: { ...proposal, plan } })
+      show({ data: { ...proposal, plan } })
     } catch (error) {
-      setLive({ error: error as Error })
+      show({ error: error as Error })
     }
   }
-  useEffect(() => void review(), [])
+  useEffect(() => void review(), [dialog.command.join(' ')])
   const start = async (): Promise<string> => {
     const body = { ...live.data?.request, PlanDigest: live.data?.plan.Digest, Confirmed: confirmed }
     const started = await api
@@ -54,16 +65,23 @@ export function ReviewDialog({ stack, propose, onStarted, ...dialog }: ReviewPro
   }
   const { Changes: changes = [], Questions: questions = [] } = live.data?.plan ?? {}
   const removed = changes.filter(({ Action }) => Action === 'remove').map(({ Kind, Name }) => `the ${Kind} ${Name}`)
+  const losses = [
+    ...(removed.length > 0 ? [`This removes ${formatList(removed)}.`] : []),
+    ...(restoresData({ Changes: changes })
+      ? ['The stack will no longer have what was written since these restore points.']
+      : []),
+  ]
   const toggle = (id: string): void =>
     setConfirmed(confirmed.includes(id) ? confirmed.filter((each) => each !== id) : [...confirmed, id])
   return (
     <ActionDialog
       wide
       {...dialog}
-      loses={removed.length > 0 && `This removes ${formatList(removed)}.`}
+      loses={losses.length > 0 && losses.join(' ')}
       disabled={changes.length === 0 || questions.some(({ ID }) => !confirmed.includes(ID))}
       run={start}
     >
+      {choices}
       <Loaded live={live}>{(data) => <Plan {...data} />}</Loaded>
       {questions.map(({ ID, Text }) => (
         <label key={ID} class="row deploy-prune">

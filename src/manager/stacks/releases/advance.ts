@@ -6,11 +6,13 @@ import { StepKind, StepState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep } from '../../../../proto/gen/objects.ts'
 import { isCancellation, type ReleaseCause } from '../../../shared/causes/releases.ts'
 import { copy } from './copies.ts'
+import { advanceExchange, advanceStaging, advanceStart, advanceStop } from './data-steps.ts'
 import { finish, goBack } from './ending.ts'
 import { followBuild, followDistribution } from './image-steps.ts'
 import { findInterference } from './interference.ts'
 import { findLiveTask } from './observe.ts'
 import { awaitsNodes } from './outages.ts'
+import { advancePoints } from './point-steps.ts'
 import { describeProgress } from './progress.ts'
 import { isDue } from './readiness.ts'
 import { hasEnded } from './records.ts'
@@ -27,6 +29,11 @@ const STEPS: Readonly<Partial<Record<StepKind, (run: Run, step: ReleaseStep) => 
   [StepKind.UPDATE]: advanceUpdate,
   [StepKind.REMOVE]: advanceRemoval,
   [StepKind.WATCH]: advanceWatch,
+  [StepKind.POINT]: advancePoints,
+  [StepKind.STAGE]: advanceStaging,
+  [StepKind.STOP]: advanceStop,
+  [StepKind.EXCHANGE]: advanceExchange,
+  [StepKind.START]: advanceStart,
 }
 
 export function advance(run: Run): void {

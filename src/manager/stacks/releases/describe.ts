@@ -12,7 +12,21 @@ import { PUBLIC_FIELD } from './specs.ts'
 // In the order of the stored numbers.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
 const ORIGINS = ['deploy', 'rollback', 'services'] as const
-const STEP_KINDS = ['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert'] as const
+const STEP_KINDS = [
+  'build',
+  'distribute',
+  'copy',
+  'job',
+  'update',
+  'remove',
+  'watch',
+  'revert',
+  'point',
+  'stage',
+  'stop',
+  'exchange',
+  'start',
+] as const
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
 
 export const toSummary = ({ stack, number, origin, state }: Release): Json.NewestRelease => ({

@@ -1,5 +1,5 @@
 /** What the parts of the planner collect while they change a draft of the store. */
-import type { ReleaseContent_Reference as Reference } from '../../../../proto/gen/objects.ts'
+import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../proto/gen/objects.ts'
 import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
@@ -15,6 +15,10 @@ export class Draft {
   readonly isRollback: boolean
   /** The services that a rollback leaves as they are, also if its user could not deploy them. */
   readonly untouched = new Set<string>()
+  /** The points to which a rollback with data returns. */
+  readonly restored: RestorePoint[] = []
+  /** Warnings that also stay in the release's history. */
+  readonly notes: string[] = []
   readonly changes: ReleaseChange[] = []
   readonly warnings: string[] = []
   readonly questions: ReleaseQuestion[] = []

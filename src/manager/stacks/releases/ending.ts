@@ -11,12 +11,14 @@ import { shorten } from '../../history/changes.ts'
 import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../task-rules/task-life.ts'
 import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
+import { adviseDataRollback, hasAllPoints, hasExchangedData } from './data-history.ts'
+import { resumeOne } from './data-steps.ts'
 import { formatImage, isOtherServer } from './databases.ts'
 import { isMissing } from './interference.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
-import { hasEnded, isChange, isSameVersion, newStep } from './records.ts'
+import { hasEnded, isChange, isSameVersion, listReleases, listServices, newStep } from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
@@ -43,6 +45,7 @@ export function goBack(run: Run, verdict: ReleaseVerdict): void {
     .filter((step) => !staying.includes(step.name))
     .map((step) => newStep(StepKind.REVERT, step.name))
   for (const job of steps) if (job.kind === StepKind.JOB && hasChanged(job) && job.name !== service) noteJob(run, job)
+  noteFailedMigration(run, verdict)
   endImages(run.view, id, 'the release has ended')
   const failedSteps = listFailedSteps(steps, verdict)
   const toEnded = (step: ReleaseStep): ReleaseStep => {
@@ -64,11 +67,18 @@ function listFailedSteps(steps: readonly ReleaseStep[], { cause, service }: Rele
   const named = steps.filter((step) => step.name === service)
   if (service === '') return named.filter(({ state }) => state === StepState.RUNNING)
   const isOpenBuild = (step: ReleaseStep): boolean => step.kind === StepKind.BUILD && !hasEnded(step)
+  const starts = named.filter(({ kind, state }) => kind === StepKind.START && state === StepState.RUNNING)
+  if (starts.length > 0) return starts
   return named.filter(steps.some(isOpenBuild) ? isOpenBuild : isChange)
 }
 
 /** Returns the changes that have to be taken back. */
 function listUndone(run: Run, { service: name }: ReleaseVerdict): readonly ReleaseStep[] {
+  // Clients may have written to the older data already, and the newer code does not fit it.
+  if (hasExchangedData(run.release)) {
+    run.note(`code and data stay as in release ${run.release.rollbackTo}, because the data was exchanged already`)
+    return []
+  }
   const changed = run.release.steps.filter(hasChanged)
   const pauses = failureActionOf(run, name) === FailureAction.PAUSE && changed.some((step) => step.name === name)
   if (pauses) {
@@ -90,6 +100,19 @@ function noteJob(run: Run, { name, state, serviceId }: ReleaseStep): void {
   const hasCompleted = service === undefined ? state === StepState.DONE : isSettled(observe(run.view, service))
   const what = hasCompleted ? 'has run' : 'was stopped before it had completed'
   run.note(`the job ${name} ${what}; what it has done to the data stays`)
+}
+
+/** A migration that has failed, or has lost its power, may have committed a part of its work. */
+function noteFailedMigration(run: Run, { service, cause }: ReleaseVerdict): void {
+  const step = run.changeOf(service)
+  if (step === undefined || !run.isMigration(step) || !hasChanged(step) || cause.code === 'cannot-start') return
+  run.note(`the migration ${service} may have written before it ended; what it has done to the data stays`)
+}
+
+function noteDataRollback(run: Run): void {
+  const { view, release } = run
+  const running = listReleases(view, release.stack).find(({ state }) => state === ReleaseState.COMPLETE)
+  if (running !== undefined && hasAllPoints(view, release)) run.note(adviseDataRollback(running))
 }
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
@@ -262,6 +285,7 @@ function fail(run: Run, step: ReleaseStep, why: string): void {
 /** Removes the jobs of `pre_start` and the objects that are no longer needed, and gives the release its final state. */
 export function finish(run: Run): void {
   const { view, content, release } = run
+  if (resumeOne(view, listServices(view, release.stack))) return
   for (const { name, preStartOf } of content.services) {
     const job = preStartOf === '' ? undefined : run.serviceOf(name)
     if (job === undefined || findLiveTask(view, job.id, true)) continue
@@ -276,6 +300,7 @@ export function finish(run: Run): void {
     run.changeStep(copied, { volumeIds: [] })
     return
   }
+  if (hasFailed) noteDataRollback(run)
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.

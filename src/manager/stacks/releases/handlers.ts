@@ -23,7 +23,7 @@ import { planRelease, type PlannedRelease } from './plan.ts'
 import { watchRoutes } from './plan-routes.ts'
 import { watch } from './recording.ts'
 import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listServices, releaseId } from './records.ts'
-import { Run, RunMemory } from './run.ts'
+import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
 import { actorOf } from './writes.ts'
 
@@ -216,7 +216,7 @@ function start(
   request: ReleaseRequest & { deployerId: string },
 ): number {
   const { stack, user, deployerId, timeoutMs } = request
-  const { rollbackTo, commit, steps, content, builds } = planned
+  const { rollbackTo, commit, steps, points, restored, notes, content, builds } = planned
   requireNoRelease(view, stack)
   const [newest] = listReleases(view, stack)
   if (newest !== undefined && isInProgress(newest)) {
@@ -231,6 +231,9 @@ function start(
     createdAtMs: parts.clock.wallMs(),
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,
+    points,
+    restored,
+    notes: notes.slice(-MAX_NOTES / 2),
   }
   addRelease(view, release, content)
   if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)

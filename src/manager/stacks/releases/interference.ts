@@ -3,6 +3,7 @@ import { StepState, UpdateState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Service, ServiceSpec, Task } from '../../../../proto/gen/objects.ts'
 import type { ReleaseCause } from '../../../shared/causes/releases.ts'
 import { findFailedTaskId } from '../../../shared/causes/tasks.ts'
+import { countRestores } from '../../backup/state/index.ts'
 import { createdAtMs, hasCrashed } from '../../task-rules/task-life.ts'
 import { blameTask } from './observe.ts'
 import { isSameVersion } from './records.ts'
@@ -11,6 +12,7 @@ import type { ReleaseVerdict } from './step-result.ts'
 
 /** Returns a verdict if somebody else has changed or removed a service or a new network that the release is about. */
 export function findInterference(run: Run): ReleaseVerdict | undefined {
+  if (isFromBackup(run)) return { cause: { code: 'cluster-restored' }, service: '' }
   // During the first build, `stack rm` finds nothing else.
   if (run.content.created.some(({ kind, id }) => kind === 'network' && run.view.get('network', id) === undefined))
     return { cause: { code: 'network-removed' }, service: '' }
@@ -19,6 +21,12 @@ export function findInterference(run: Run): ReleaseVerdict | undefined {
     if (verdict !== undefined) return verdict
   }
   return undefined
+}
+
+/** A restored cluster holds still. The release may be the one that has destroyed the data. */
+function isFromBackup({ release, view }: Run): boolean {
+  const version = release.meta?.version ?? 0
+  return version > 0 && countRestores(version) < countRestores(view.index)
 }
 
 function checkService(run: Run, entry: ReleaseService): ReleaseVerdict | undefined {

@@ -12,7 +12,9 @@ import type { MessageSink } from '../../rpc/contract.ts'
 import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { advance } from './advance.ts'
+import { resumeOne } from './data-steps.ts'
 import { abandon, goBack, revert } from './ending.ts'
+import { collectPoints } from './point-steps.ts'
 import { record } from './recording.ts'
 import { isCarriedOut, isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
 import { Run, RunMemory, type RunContext } from './run.ts'
@@ -87,6 +89,7 @@ export class ReleaseLoop extends RoundLoop {
     else if (change.kind === 'release' || change.kind === 'releaseImages')
       this.#mark((change as Change<'release'>).object.stack)
     else if (change.kind === 'cluster') this.wake()
+    else if (change.kind === 'volume') this.#onVolume(change as Change<'volume'>)
     else if (change.kind === 'task' && this.#active.size > 0) {
       const stack = stackOfSpec({ annotations: (change as Change<'task'>).object.serviceAnnotations })
       if (!this.#active.has(stack)) return
@@ -95,10 +98,15 @@ export class ReleaseLoop extends RoundLoop {
     }
   }
 
+  #onVolume({ object: { origin, pointOrder, operation } }: Change<'volume'>): void {
+    if (pointOrder !== undefined || operation?.releaseId !== undefined) this.#mark(origin?.stack ?? '')
+  }
+
   #onService({ type, object, previous }: Change<'service'>): void {
     const stack = stackOfSpec(object.spec)
     const before = stackOfSpec((previous ?? object).spec)
-    if (type === 'update' && previous?.specVersion === object.specVersion && !this.#active.has(stack)) return
+    const isSame = previous?.specVersion === object.specVersion && previous.suspended === object.suspended
+    if (type === 'update' && isSame && !this.#active.has(stack)) return
     this.#services.get(before)?.delete(object.id)
     if (this.#services.get(before)?.size === 0) this.#services.delete(before)
     if (type !== 'remove' && stack !== '')
@@ -179,12 +187,15 @@ export class ReleaseLoop extends RoundLoop {
     const [newest] = releases
     if (newest !== undefined && isCarriedOut(newest)) {
       const run = new Run(context, newest)
+      collectPoints(run)
       if (newest.state === ReleaseState.RUNNING) advance(run)
       else revert(run)
       run.save()
       return
     }
     const services = [...(this.#services.get(stack) ?? [])].flatMap((id) => view.get('service', id) ?? [])
+    // A release that was abandoned could not do this itself.
+    if (resumeOne(view, services)) return
     record(
       context,
       stack,

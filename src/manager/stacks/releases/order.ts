@@ -3,6 +3,7 @@ import { DependencyCondition, StepKind, type ReleaseDependency } from '../../../
 import type { ReleaseService, ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
+import { isAwaited } from '../../volumes/index.ts'
 import { newStep } from './records.ts'
 import { runsOnce } from './specs.ts'
 
@@ -32,18 +33,6 @@ export function sortByNeeds(names: readonly string[], needsOf: Needs): readonly 
   }
   for (const name of names) visit(name, [])
   return [...order]
-}
-
-/** Returns true for a job that has to complete before a service starts, such as a migration. */
-export function isAwaited(job: ReleaseService, all: readonly ReleaseService[]): boolean {
-  return job.preStartOf !== '' || listWaiting(job, all).length > 0
-}
-
-/** Returns the entries of `depends_on` that wait for the job to complete. */
-export function listWaiting({ name }: ReleaseService, all: readonly ReleaseService[]): readonly ReleaseDependency[] {
-  return all
-    .flatMap(({ dependsOn }) => dependsOn)
-    .filter(({ service, condition }) => service === name && condition === DependencyCondition.COMPLETED)
 }
 
 /** Returns what each service waits for by `depends_on` and `pre_start`. */

@@ -1,6 +1,13 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
-import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../proto/gen/objects.ts'
+import {
+  MountType,
+  NodeAvailability,
+  PublishMode,
+  ReleaseOrigin,
+  ReleaseService,
+  StepKind,
+} from '../../../../proto/gen/objects.ts'
 import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../../proto/gen/releases.ts'
@@ -15,20 +22,19 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { belongsOn } from '../../placement/index.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
-import { formatRun, listDisplaced, listMissingRuns, listStackVolumes, runsDatabase } from '../../volumes/index.ts'
+import {
+  formatRun,
+  isAwaited,
+  listDisplaced,
+  listMissingRuns,
+  listStackVolumes,
+  runsDatabase,
+} from '../../volumes/index.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
-import {
-  after,
-  isAwaited,
-  listDeclaredNeeds,
-  sortByNeeds,
-  toWriteSteps,
-  withJointStarts,
-  withRemovals,
-} from './order.ts'
+import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
-import { findService, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
+import { findService, listReleases, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
   isScheduled,
   listFieldChanges,
@@ -337,7 +343,9 @@ function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Out
   const { view, stack } = draft.writer
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
-  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
+  // A rollback leaves the jobs as the last deployment has run them.
+  const deployed = listReleases(view, stack).find(({ origin }) => origin === ReleaseOrigin.DEPLOY)
+  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
   const runs = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback) return false
     const undone = missing.find(({ name }) => name === entry.name)

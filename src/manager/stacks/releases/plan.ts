@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../proto/gen/objects.ts'
-import type { ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
+import type { Release, ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
 import { judgeSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
@@ -16,11 +16,13 @@ import { describeStranding } from '../../volumes/index.ts'
 import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
+import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
+import { planPoints, withPointStep } from './plan-points.ts'
 import { watchRoutes } from './plan-routes.ts'
-import { planServices } from './plan-services.ts'
+import { planServices, type ServicePlan } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec, listServices } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
@@ -30,7 +32,7 @@ import { actorOf, type Writer } from './writes.ts'
 const MAX_FILES = 500
 const MAX_DEPENDENCIES = 2_000
 
-export interface PlannedRelease {
+export interface PlannedRelease extends Pick<Release, 'points' | 'restored' | 'notes'> {
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
@@ -74,7 +76,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   const { builds } = planned
   const authored = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
   const services = planData(draft, { ...request, existing }, authored)
-  const steps = wanted.dataFrom === '' ? planned.steps : planCopyStep(draft, wanted.dataFrom, planned)
+  const { steps, points } = planDataSteps(draft, wanted, planned)
   if (!draft.isRollback) {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
@@ -84,7 +86,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
   draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
-  const { changes: Changes, questions: Questions, created, obsolete, preparations } = draft
+  const { changes: Changes, questions: Questions, created, obsolete, preparations, restored, notes } = draft
   const content = {
     ...ReleaseContent.create(),
     ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
@@ -99,8 +101,32 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     )
   }
   const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
-  const shown = { Digest, Changes, Warnings: [...new Set(draft.warnings)], Questions }
-  return { number, rollbackTo, commit: wanted.commit, shown, preparations, builds, content, steps }
+  const shown = { Digest, Changes, Warnings: [...new Set([...draft.warnings, ...draft.notes])], Questions }
+  return {
+    number,
+    rollbackTo,
+    commit: wanted.commit,
+    shown,
+    preparations,
+    builds,
+    content,
+    steps,
+    points,
+    restored,
+    notes,
+  }
+}
+
+/** Adds the steps that copy, save or restore the data of volumes. */
+function planDataSteps(
+  draft: Draft,
+  { dataFrom }: WantedStack,
+  planned: ServicePlan,
+): Pick<Release, 'steps' | 'points'> {
+  if (draft.restored.length > 0) return { steps: toDataRollbackSteps(draft, planned), points: [] }
+  const steps = dataFrom === '' ? planned.steps : planCopyStep(draft, dataFrom, planned)
+  const points = planPoints(draft, planned)
+  return { steps: withPointStep(steps, points), points }
 }
 
 function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {

@@ -11,6 +11,7 @@ import { imagesState } from '../images/index.ts'
 import { isLost } from '../../task-rules/task-life.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findEarlierRun, formatLostNode, formatProgress, observe } from './observe.ts'
+import { isOpen } from './point-steps.ts'
 import { findService, hasEnded, isWrite } from './records.ts'
 import { describeUpgrade } from './upgrades.ts'
 
@@ -19,6 +20,12 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   if (step.state === StepState.PENDING)
     return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
   if (step.state !== StepState.RUNNING) return ''
+  if (step.kind === StepKind.STOP) return 'its tasks are stopping'
+  if (step.kind === StepKind.POINT)
+    return release.points
+      .filter(isOpen)
+      .map(({ volumeName }) => volumeName)
+      .join(', ')
   if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`.trim()
   if (step.kind === StepKind.BUILD)
     return (

@@ -20,8 +20,11 @@ const WAITING: Readiness = { kind: 'waiting' }
 
 /** Steps of one phase run at the same time. A phase begins when the earlier ones have ended. */
 export function isDue(steps: readonly ReleaseStep[], step: ReleaseStep): boolean {
+  // Restore points belong to no phase. The steps that need one wait for it.
+  if (step.kind === StepKind.POINT) return true
   const phase = phaseOf(steps, step)
-  return steps.slice(0, steps.indexOf(step)).every((each) => hasEnded(each) || phaseOf(steps, each) === phase)
+  const earlier = steps.slice(0, steps.indexOf(step)).filter(({ kind }) => kind !== StepKind.POINT)
+  return earlier.every((each) => hasEnded(each) || phaseOf(steps, each) === phase)
 }
 
 /** A removal that makes room for another service belongs to the updates. */

@@ -12,9 +12,11 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, runsDatabase } from '../../volumes/index.ts'
+import { describeSchemaDifferences } from './data-history.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
+import { findDataTarget, getsItsFiles, planDataRollback } from './plan-data-rollback.ts'
 import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
@@ -32,12 +34,15 @@ export interface Rollback {
 /** @throws not-found `release-not-found`, failed-precondition `no-rollback` */
 export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const { view, stack } = draft.writer
-  const target = chooseTarget(draft, request.number)
+  const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
+  const target = chooseTarget(draft, number)
+  if (request.data) planDataRollback(draft, target)
+  else draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
   const restored = listRestored(draft, target)
   const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
   askAboutIncomplete(draft, target)
-  if (request.number === 0) askAboutSecondStep(draft, target)
+  if (number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
   for (const { name, spec } of entries) {
@@ -153,6 +158,7 @@ function toCurrentSecret(draft: Draft, reference: FileReference, current: Servic
 function keepDatabaseFiles(draft: Draft, entries: readonly Entry[]): readonly Entry[] {
   const { view, stack } = draft.writer
   return entries.map((entry) => {
+    if (getsItsFiles(draft, entry)) return entry
     const service = findService(view, stack, entry.name)
     const loss = service && describeLostDatabase(view, service, entry.spec)
     if (service?.spec === undefined || loss === undefined) return entry
@@ -174,6 +180,7 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
     .filter(({ number }) => number > target.number)
     .flatMap((release) => contentOf(view, release).services.flatMap((each) => specLeftBy(release, each) ?? []))
   return entries.map((entry) => {
+    if (getsItsFiles(draft, entry)) return entry
     const service = findService(view, stack, entry.name)
     const isOther = (spec: ServiceSpec): boolean =>
       isOtherServer(entry.spec, spec, entry.wasDatabase || (service !== undefined && runsDatabase(view, service)))

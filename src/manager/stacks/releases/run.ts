@@ -13,14 +13,14 @@ import { keepsCauses } from '../../causes.ts'
 import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
+import { isAwaited } from '../../volumes/index.ts'
 import type { Answers } from './answers.ts'
 import type { Circumstances } from './observe.ts'
-import { isAwaited } from './order.ts'
 import { contentOf, findService, isChange } from './records.ts'
 import type { Writer } from './writes.ts'
 
 /** Further notes are dropped. */
-const MAX_NOTES = 50
+export const MAX_NOTES = 50
 
 const MAX_ERROR_LENGTH = 1_000
 

@@ -4,11 +4,13 @@ import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/releases.ts'
 import { isPaused, updateStarted } from '../../task-rules/update-status.ts'
+import { listWaiting } from '../../volumes/index.ts'
+import { holdUntilStart } from './data-steps.ts'
 import { failureActionOf, isProven } from './judge.ts'
 import { judgeStart, judgeStep } from './judge.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
-import { listWaiting } from './order.ts'
 import { lacksService } from './outages.ts'
+import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
@@ -112,6 +114,8 @@ function write(run: Run, step: ReleaseStep): StepResult {
   if (spec === undefined) return CONTINUE
   // A migration must not run twice at the same time, so its earlier run has to end first.
   if (run.isMigration(step) && findEarlierRun(run.view, run.release.stack, step.name)) return CONTINUE
+  const waiting = awaitPoints(run, step)
+  if (waiting !== undefined) return waiting
   const upgrading = awaitUpgrade(run, step)
   if (upgrading !== undefined) return upgrading
 
@@ -122,6 +126,7 @@ function write(run: Run, step: ReleaseStep): StepResult {
     commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
     if (run.isMigration(step)) awaitNode(run.view, service)
+    holdUntilStart(run, step.name)
     run.start(step, service.id)
   })
 }

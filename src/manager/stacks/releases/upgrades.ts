@@ -22,6 +22,7 @@ import {
 } from '../../volumes/operations.ts'
 import { imageOf } from './databases.ts'
 import type { Draft } from './draft.ts'
+import { keepUpgradedFiles } from './point-steps.ts'
 import { stackOfSpec } from './records.ts'
 import type { Run } from './run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
@@ -90,14 +91,16 @@ function startUpgrade(run: Run, step: ReleaseStep, volume: Volume): StepResult {
 
 /** Exchanges the files. Call this in the transaction that gives the service its new image. */
 export function commitUpgrade(run: Run, step: ReleaseStep): void {
-  const { operation } = findUpgraded(run.view, step) ?? {}
-  if (operation?.kind?.$case !== 'upgrade') return
+  const volume = findUpgraded(run.view, step)
+  const operation = volume?.operation
+  if (volume === undefined || operation?.kind?.$case !== 'upgrade') return
   if (operation.kind.value.isNeedless) {
     abortOperation(run.view, operation.id, 'the files need no upgrade', run.nowMs, true)
     run.changeStep(step, { upgradeId: undefined })
     run.note(`${step.name} keeps its major version, so its files needed no upgrade`)
     return
   }
+  keepUpgradedFiles(run, volume)
   commitOperation(run.view, operation.id)
   run.note(
     `the database ${step.name} was upgraded; its old files stay in the volume ${operation.keepAs} until you remove it`,

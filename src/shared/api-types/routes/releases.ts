@@ -164,6 +164,8 @@ export const RollbackRequest = z.object({
   RollbackTo: INTEGER,
   /** Whether known databases get the images of that release too. By default, they never get an older one. */
   OlderDatabases: z.optional(FLAG),
+  /** Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the last deployment. */
+  Data: z.optional(FLAG),
 })
 export type RollbackRequest = Infer<typeof RollbackRequest>
 
@@ -185,7 +187,7 @@ export type ReleaseFieldChange = Infer<typeof ReleaseFieldChange>
 
 export const ReleaseChange = z.object({
   Action: z.enum(['create', 'update', 'remove', 'run']),
-  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume']),
+  Kind: z.enum(['service', 'job', 'network', 'secret', 'config', 'volume', 'restore point']),
   Name: TEXT,
   /** What it means for the running stack, such as `replaces its tasks`. */
   Effect: z.optional(TEXT),
@@ -217,7 +219,21 @@ export const ReleaseState = z.enum(['running', 'reverting', 'complete', 'failed'
 export type ReleaseState = Infer<typeof ReleaseState>
 
 export const ReleaseStep = z.object({
-  Kind: z.enum(['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert']),
+  Kind: z.enum([
+    'build',
+    'distribute',
+    'copy',
+    'job',
+    'update',
+    'remove',
+    'watch',
+    'revert',
+    'point',
+    'stage',
+    'stop',
+    'exchange',
+    'start',
+  ]),
   /** The service; empty for a step of the whole stack. */
   Name: TEXT,
   State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),

@@ -1,0 +1,124 @@
+/** The steps of `essaim stack rollback --data`: stage the older data, stop the services, exchange the data, and start them. */
+import { OperationPhase, StepKind, StepState } from '../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, Volume } from '../../../../proto/gen/objects.ts'
+import { EssaimError } from '../../../shared/base/errors.ts'
+import type { WriteView } from '../../store/index.ts'
+import { commitOperation, enterPhase, volumesOfOperation } from '../../volumes/operations.ts'
+import { decidePhase } from '../../volumes/phases.ts'
+import { CRASHES_AT_FIRST_START } from './judge.ts'
+import { findFailure, findLiveTask, isSettled, observe } from './observe.ts'
+import { restorePoints } from './plan-data-rollback.ts'
+import { toReplacedPoint } from './point-steps.ts'
+import { hasEnded } from './records.ts'
+import type { Run } from './run.ts'
+import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
+
+/** Lets the nodes copy the points beside the live data. A point that is gone fails here, before anything stops. */
+export function advanceStaging(run: Run, step: ReleaseStep): StepResult {
+  if (step.state === StepState.PENDING) return startStaging(run, step)
+  if (hasEnded(step)) return CONTINUE
+  const volumes = listVolumes(run)
+  if (volumes.length < run.release.restored.length) return explainAbort(run)
+  if (volumes.every(({ operation }) => operation?.done)) run.end(step)
+  return CONTINUE
+}
+
+/** The cluster may have changed since the plan. */
+function startStaging(run: Run, step: ReleaseStep): StepResult {
+  const { view, writer, release } = run
+  try {
+    run.start(step)
+    run.change({ restoreId: restorePoints(writer, release.restored, { dryRun: false }).operationId })
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    return failed({ code: 'restore-failed', quote: error.message })
+  }
+  for (const volume of listVolumes(run))
+    view.update('volume', { ...volume, operation: volume.operation && { ...volume.operation, releaseId: release.id } })
+  return WROTE
+}
+
+const listVolumes = ({ view, release }: Run): readonly Volume[] => volumesOfOperation(view, release.restoreId ?? '')
+
+function explainAbort({ view, release }: Run): StepResult {
+  const failures = [...view.list('volume')].flatMap((volume) => volume.failures)
+  const reason = failures.find(({ operationId }) => operationId === release.restoreId)?.reason
+  return failed({ code: 'restore-failed', quote: reason ?? 'a volume was removed' })
+}
+
+/** Returns true while a step of the same kind that this one needs has not ended. */
+function mustWait({ release }: Run, { kind, needs }: ReleaseStep): boolean {
+  return release.steps.some(
+    (other) => other.kind === kind && !hasEnded(other) && needs.some(({ service }) => service === other.name),
+  )
+}
+
+export function advanceStop(run: Run, step: ReleaseStep): StepResult {
+  if (hasEnded(step) || mustWait(run, step)) return CONTINUE
+  const service = run.serviceOf(step.name)
+  if (service !== undefined && step.state === StepState.PENDING) {
+    suspend(run.view, service)
+    run.start(step, service.id)
+    return WROTE
+  }
+  if (findLiveTask(run.view, step.serviceId, false) === undefined) run.end(step)
+  return CONTINUE
+}
+
+/** Keeps a service that the rollback has just written from starting before the exchange. */
+export function holdUntilStart(run: Run, name: string): void {
+  const service = run.serviceOf(name)
+  if (service && run.release.steps.some((step) => step.kind === StepKind.START && step.name === name))
+    suspend(run.view, service)
+}
+
+function suspend(view: WriteView, service: Service): void {
+  const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
+  view.update('service', { ...service, suspended: true, jobStatus })
+}
+
+/** Resumes the first suspended service. Returns false if there is none. */
+export function resumeOne(view: WriteView, services: readonly Service[]): boolean {
+  const service = services.find(({ suspended }) => suspended)
+  if (service !== undefined) view.update('service', { ...service, suspended: undefined })
+  return service !== undefined
+}
+
+/** The data changes in the transaction that ends this step. So the release always knows which data its services would find. */
+export function advanceExchange(run: Run, step: ReleaseStep): StepResult {
+  if (hasEnded(step)) return CONTINUE
+  if (step.state === StepState.PENDING) run.start(step)
+  const volumes = listVolumes(run)
+  const operation = volumes[0]?.operation
+  if (operation === undefined || volumes.length < run.release.restored.length) return explainAbort(run)
+  if (operation.phase === OperationPhase.PREPARING) {
+    enterPhase(run.view, operation.id, OperationPhase.STOPPING)
+    return WROTE
+  }
+  if (decidePhase(run.view, operation, volumes).type !== 'commit') return CONTINUE
+
+  const points = volumes.map((volume) => toReplacedPoint(run, volume))
+  commitOperation(run.view, operation.id)
+  run.change({ points })
+  for (const { volumeName, point } of points)
+    if (point) run.note(`the replaced data of ${volumeName} is in the volume ${point.keptAs}`)
+  run.end(step)
+  return WROTE
+}
+
+export function advanceStart(run: Run, step: ReleaseStep): StepResult {
+  const service = run.serviceOf(step.name)
+  if (hasEnded(step) || service === undefined || mustWait(run, step)) return CONTINUE
+  if (step.state === StepState.PENDING) {
+    resumeOne(run.view, [service])
+    run.start(step, service.id)
+    return WROTE
+  }
+  const census = observe(run.view, service)
+  if (service.jobStatus !== undefined || isSettled(census)) {
+    run.end(step)
+    return CONTINUE
+  }
+  const cause = findFailure(run, census, { sinceMs: step.startedAtMs, crashes: CRASHES_AT_FIRST_START })
+  return cause === undefined ? CONTINUE : failed(cause, step.name)
+}

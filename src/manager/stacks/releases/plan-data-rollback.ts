@@ -1,0 +1,222 @@
+/** Plans the data's part of `essaim stack rollback --data`: which volumes return to which point, and in which steps. */
+import { StartRestoreRequest, type StartedRestore } from '../../../../proto/gen/backup.ts'
+import {
+  DependencyCondition,
+  ReleaseOrigin,
+  ReleaseService,
+  ReleaseState,
+  StepKind,
+} from '../../../../proto/gen/objects.ts'
+import type { Release, ReleasePoint, ReleaseStep, RestorePoint, Volume } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
+import { requireLevel, RESTORE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import { formatRfc3339 } from '../../../shared/base/units.ts'
+import { startRestore } from '../../backup/restores.ts'
+import type { ReadView } from '../../store/index.ts'
+import { listMigrationRuns } from '../../volumes/index.ts'
+import { findLastDeployment, listChangedData, listLaterReleases } from './data-history.ts'
+import { isOtherServer } from './databases.ts'
+import type { Draft } from './draft.ts'
+import { findLiveTask } from './observe.ts'
+import { after, sortByNeeds } from './order.ts'
+import { contentOf, findService, isChange, listReleases, listServices, newStep, specLeftBy } from './records.ts'
+import { runsOnce } from './specs.ts'
+import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } from './stack-data.ts'
+import { listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
+import type { Writer } from './writes.ts'
+
+const OTHER_SOURCES = '"essaim volume history VOLUME" lists what else can be restored'
+
+const refuse = (stack: string, why: string): Error =>
+  failedPrecondition('no-data-rollback', `cannot take the data of ${stack} back: ${why}`)
+
+/** Returns the number of the release that ran before the last deployment. @throws failed-precondition `no-data-rollback` */
+export function findDataTarget({ view, stack }: Writer): number {
+  const undone = findLastDeployment(view, stack)?.number ?? 0
+  // After a plain rollback, the data follows the code.
+  const current = listReleases(view, stack).find(
+    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
+  )
+  if (current && current.number > undone && current.rollbackTo > 0 && current.rollbackTo < undone)
+    return current.rollbackTo
+  const target = listReleases(view, stack).find(
+    ({ number, state }) => number < undone && state === ReleaseState.COMPLETE,
+  )
+  if (target !== undefined) return target.number
+  throw refuse(stack, `it has no complete release before its last "essaim stack deploy"; ${OTHER_SOURCES}`)
+}
+
+/**
+ * Chooses the points that have the data as the code of `target` has left it, and adds them to the draft.
+ *
+ * @throws failed-precondition `no-data-rollback`; the errors of a restore
+ */
+export function planDataRollback(draft: Draft, target: Release): void {
+  const { view } = draft.writer
+  requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can go back with a release')
+  const points = choosePoints(view, target)
+  draft.restored.push(...points)
+  const { volumes } = restorePoints(draft.writer, points, { dryRun: true })
+  for (const { name, timeMs } of volumes) {
+    const Effect = `returns to ${formatRfc3339(timeMs).slice(0, 19)}Z; its present data is kept as another volume`
+    draft.changes.push({ Action: 'update', Kind: 'volume', Name: name, Effect })
+  }
+  for (const entry of listCurrentEntries(draft.writer)) {
+    const others = listWrittenVolumes(view, entry).filter(({ id }) => volumes.every(({ volumeId }) => volumeId !== id))
+    const names = [...others.map(({ name }) => name), ...listUnmanagedData(entry.spec).map(({ source }) => source)]
+    draft.warnings.push(...names.map((name) => `the data in ${name} stays as it is now`))
+  }
+}
+
+/** Each volume returns to the point of the first release after `target` that has changed it. */
+function choosePoints(view: ReadView, target: Release): readonly RestorePoint[] {
+  const { stack, number } = target
+  const lacks = (why: string): Error => refuse(stack, `${why}; ${OTHER_SOURCES}`)
+  const later = listLaterReleases(view, target)
+  if (later.some((release, index) => release.number !== number + index + 1))
+    throw lacks(`the releases after ${number} are no longer kept`)
+  const chosen = new Map<string, RestorePoint>()
+  for (const release of later) {
+    for (const entry of listChangedData(view, release)) {
+      if (chosen.has(entry.volumeId) || !isKnownTo(view, target, entry)) continue
+      if (entry.point === undefined)
+        throw lacks(
+          `release ${release.number} has no restore point of ${entry.volumeName}, because ${entry.failure || 'it has ended too early'}`,
+        )
+      chosen.set(entry.volumeId, entry.point)
+    }
+  }
+  if (chosen.size === 0) throw lacks(`no release after ${number} has made a restore point`)
+  for (const point of chosen.values()) {
+    const gap = later.find((release) => release.number < point.beforeRelease && mayHaveChanged(view, release, point))
+    if (gap !== undefined)
+      throw lacks(`release ${gap.number} may have changed ${point.volume?.name ?? ''} without a restore point`)
+  }
+  return [...chosen.values()]
+}
+
+/** A volume that a later release has added holds nothing that the earlier code reads. */
+function isKnownTo(view: ReadView, target: Release, { volumeId, point }: ReleasePoint): boolean {
+  const volume = view.get('volume', volumeId) ?? point?.volume
+  return (
+    volume !== undefined && contentOf(view, target).services.some(({ spec }) => listMountsOf(spec, volume).length > 0)
+  )
+}
+
+/** This finds `service update --image`, and releases from before the upgrade or with the label `off`. */
+function mayHaveChanged(view: ReadView, release: Release, { volume }: RestorePoint): boolean {
+  const runs = listMigrationRuns(view, release)
+  const writers = contentOf(view, release).services.filter(({ spec }) => volume && writesTo(spec, volume))
+  return writers.some((entry) => {
+    if (!isDatabase(view, entry)) return runs.some(({ name }) => name === entry.name)
+    return runs.length > 0 || isOtherServer(specLeftBy(release, entry), entry.before, true)
+  })
+}
+
+const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] =>
+  listServices(view, stack).map(({ spec }) => ({ ...ReleaseService.create(), name: nameOf({ spec }), spec }))
+
+/**
+ * Checks the restore with the user's current rights, and starts it unless it is a dry run. A refusal writes nothing.
+ *
+ * @throws failed-precondition `no-data-rollback`; the errors of a restore
+ */
+export function restorePoints(
+  writer: Writer,
+  points: readonly RestorePoint[],
+  options: { readonly dryRun: boolean },
+): StartedRestore {
+  const { view, random, nowMs, deployerId } = writer
+  const request = { ...StartRestoreRequest.create(), points, deployerId: deployerId || undefined }
+  const context = { node: undefined, newId: () => newClusterObjectId(random), nowMs }
+  const planned = startRestore(view, { ...request, dryRun: true }, context)
+  for (const volume of planned.volumes.flatMap(({ volumeId }) => view.get('volume', volumeId) ?? [])) {
+    const obstacle = findObstacle(writer, volume)
+    if (obstacle !== undefined) throw refuse(writer.stack, obstacle)
+  }
+  return options.dryRun ? planned : startRestore(view, request, context)
+}
+
+function findObstacle(writer: Writer, volume: Volume): string | undefined {
+  const { view, stack, deployerId } = writer
+  const { name } = volume
+  const byHand = `"essaim volume restore --as NAME ${name}" puts older data beside it`
+  const foreign = findForeignUser(view, stack, volume)
+  // A deployer must not learn the services of other stacks.
+  if (foreign)
+    return `volume ${name} is also used outside the stack${deployerId ? '' : `, by ${nameOf(foreign)}`}; ${byHand}`
+  if (volume.hasContainers) return `a container that belongs to no service uses volume ${name}; remove it first`
+  if (volume.operation !== undefined || volume.removing) return `volume ${name} is being moved, replaced or removed`
+  const entries = listCurrentEntries(writer)
+  const server = entries.find(
+    (entry) => writesTo(entry.spec, volume) && (isDatabase(view, entry) || hasPeers(view, entry)),
+  )
+  if (server !== undefined && hasPeers(view, server))
+    return `the database ${server.name} has peers, which would not follow it into the past; ${byHand}`
+  return undefined
+}
+
+/** Returns true if the rollback gives the service the files that it had with this spec. Its guards then do not apply. */
+export function getsItsFiles({ restored }: Draft, { spec }: Pick<ReleaseService, 'spec'>): boolean {
+  const covered = restored.flatMap(({ volume }) => (volume ? listMountsOf(spec, volume) : []))
+  return covered.length > 0 && listMainMounts(spec).every((mount) => covered.includes(mount))
+}
+
+/**
+ * Returns the steps of a rollback with data. The specs change while the services are stopped, and the exchange comes last.
+ * So everything before it can go back, and nothing after it needs to.
+ *
+ * @param steps those of a plain rollback
+ */
+export function toDataRollbackSteps(
+  draft: Draft,
+  { services, steps }: { readonly services: readonly ReleaseService[]; readonly steps: readonly ReleaseStep[] },
+): readonly ReleaseStep[] {
+  const { view } = draft.writer
+  const stopped = services.filter((entry) => mustStop(draft, entry))
+  const databases = stopped.filter((entry) => isDatabase(view, entry)).map(({ name }) => name)
+  const clients = stopped.map(({ name }) => name).filter((name) => !databases.includes(name))
+  const changes = steps.filter(isChange).map((step) => ({
+    ...step,
+    watched: false,
+    needs: step.needs.filter(({ condition }) => condition === DependencyCondition.AFTER),
+  }))
+  if (stopped.length > 0)
+    draft.warnings.push(`these services stop for the exchange: ${[...clients, ...databases].join(', ')}`)
+  return [
+    ...steps.filter(({ kind }) => kind === StepKind.DISTRIBUTE),
+    newStep(StepKind.STAGE),
+    ...clients.map((name) => newStep(StepKind.STOP, name)),
+    ...databases.map((name) => newStep(StepKind.STOP, name, { needs: clients.map(after) })),
+    ...changes,
+    newStep(StepKind.EXCHANGE),
+    ...toStartSteps(
+      stopped.filter(({ spec }) => spec !== undefined && !runsOnce(spec)),
+      databases,
+    ),
+  ]
+}
+
+/** Any service may be a client of the restored data, except another database. That one may keep its data only in memory. */
+function mustStop({ writer: { view, stack }, restored }: Draft, entry: ReleaseService): boolean {
+  if (runsOnce(entry.spec))
+    return findLiveTask(view, findService(view, stack, entry.name)?.id ?? '', false) !== undefined
+  if (!isDatabase(view, entry)) return true
+  return restored.some(
+    ({ volume }) => volume && [entry.spec, entry.before].some((spec) => listMountsOf(spec, volume).length > 0),
+  )
+}
+
+/** A service waits for its dependencies, and for the databases that do not depend on it. */
+function toStartSteps(entries: readonly ReleaseService[], databases: readonly string[]): readonly ReleaseStep[] {
+  const names = entries.map(({ name }) => name)
+  const dependenciesOf = (name: string) => entries.find((entry) => entry.name === name)?.dependsOn ?? []
+  const order = sortByNeeds([...databases, ...names], dependenciesOf).filter((name) => names.includes(name))
+  return order.map((name, index) => {
+    const awaited = [...databases, ...dependenciesOf(name).map(({ service }) => service)]
+    const needs = order.slice(0, index).filter((earlier) => awaited.includes(earlier))
+    return newStep(StepKind.START, name, { needs: needs.map(after) })
+  })
+}

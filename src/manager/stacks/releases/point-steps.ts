@@ -1,0 +1,136 @@
+/**
+ * Makes the restore points of a running release. The nodes copy from its start, while the images build. The last pass
+ * comes just before a migration, or between the old and the new server of a database.
+ */
+import {
+  PointGoal,
+  PointKind,
+  ReleasePoint,
+  RestorePoint,
+  StepKind,
+  StepState,
+  type ReleaseStep,
+  type Volume,
+} from '../../../../proto/gen/objects.ts'
+import { followPoint, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
+import { imageOf } from './databases.ts'
+import { formatObstacle } from './plan-points.ts'
+import { hasEnded } from './records.ts'
+import type { Run } from './run.ts'
+import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
+
+/** A demanded point may cost as much as a backup. */
+const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 }
+
+export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
+
+const isMissed = ({ required, failure }: ReleasePoint): boolean => required && failure !== ''
+
+/** Stores the answers of the nodes. A point can also be taken while the release goes back. */
+export function collectPoints(run: Run): void {
+  for (const planned of run.release.points.filter((each) => isOpen(each) && each.goal !== undefined)) {
+    const progress = followPoint(run.view, planned.volumeId, planned.id)
+    if (progress.state === 'taken') change(run, planned, { point: progress.point })
+    if (progress.state !== 'failed') continue
+    const failure = (planned.required ? progress.reason : formatObstacle(progress)) || 'its node has failed'
+    change(run, planned, { failure })
+    if (!planned.required) run.note(`volume ${planned.volumeName} got no restore point, because ${failure}`)
+  }
+}
+
+export function advancePoints(run: Run, step: ReleaseStep): StepResult {
+  if (hasEnded(step)) return CONTINUE
+  const { points } = run.release
+  const missed = points.find(isMissed)
+  if (missed !== undefined) {
+    startStep(run)
+    return failed({ code: 'no-restore-point', volume: missed.volumeName, quote: missed.failure })
+  }
+
+  const open = points.filter(isOpen)
+  if (open.length === 0) {
+    run.end(step, points.some(({ point }) => point) ? StepState.DONE : StepState.SKIPPED)
+    return CONTINUE
+  }
+  const unordered = open.filter(({ goal }) => goal === undefined)
+  if (unordered.length > 0) return order(run, unordered, PointGoal.PREPARE)
+  // No new server has started on these, for example because their service has no replicas.
+  const unused = open.filter(({ database }) => {
+    const update = run.changeOf(database)
+    return update !== undefined && hasEnded(update)
+  })
+  return order(run, unused, PointGoal.TAKE)
+}
+
+/** Orders the points that a step needs before it writes its service. Returns undefined when it may write. */
+export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined {
+  const { points } = run.release
+  if (points.some(isMissed)) return CONTINUE
+  const open = points.filter(isOpen)
+  if (run.isMigration(step)) return open.length > 0 ? takeTogether(run, open) : undefined
+
+  const own = open.filter(({ database }) => database === step.name)
+  // An upgrade replaces the files before the new server starts.
+  if (own.length > 0 && run.entryOf(step.name).upgradedVolumeId !== undefined) return order(run, own, PointGoal.TAKE)
+  const isArmed = (planned: ReleasePoint): boolean => planned.goal === PointGoal.TAKE_AT_START && isCopied(run, planned)
+  return own.every(isArmed) ? undefined : order(run, own, PointGoal.TAKE_AT_START)
+}
+
+const isCopied = ({ view }: Run, { volumeId, id }: ReleasePoint): boolean =>
+  followPoint(view, volumeId, id).state === 'ready'
+
+/** Waits for the slowest copy first, so that the points of all nodes are of almost the same moment. */
+function takeTogether(run: Run, points: readonly ReleasePoint[]): StepResult {
+  startStep(run)
+  return points.every((planned) => isCopied(run, planned)) ? order(run, points, PointGoal.TAKE) : CONTINUE
+}
+
+/** The step counts as running only while the release waits for it. */
+function startStep(run: Run): void {
+  const step = run.release.steps.find(({ kind }) => kind === StepKind.POINT)
+  if (step?.state === StepState.PENDING) run.start(step)
+}
+
+/** Gives the points a new goal. One that is being taken keeps that goal. */
+function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): StepResult {
+  const changed = points.filter((each) => each.goal !== goal && each.goal !== PointGoal.TAKE)
+  if (changed.length === 0) return CONTINUE
+  for (const planned of changed) {
+    const { id, volumeId, database, required } = planned
+    const image = goal === PointGoal.TAKE_AT_START ? imageOf(run.entryOf(database).spec) : ''
+    const limits = required ? REQUIRED_LIMITS : {}
+    orderPoint(run.view, [{ id: volumeId }], { id, goal, release: run.release.id, image, required, ...limits })
+    change(run, planned, { goal })
+  }
+  if (goal !== PointGoal.PREPARE) startStep(run)
+  return WROTE
+}
+
+function change(run: Run, { volumeId }: ReleasePoint, fields: Partial<ReleasePoint>): void {
+  run.change({ points: run.release.points.map((each) => (each.volumeId === volumeId ? { ...each, ...fields } : each)) })
+}
+
+/** Returns the data that the volume's operation is about to replace, as a point to which a rollback can return. */
+export function toReplacedPoint({ release, context }: Run, volume: Volume): ReleasePoint {
+  const { id, name, labels, driver, hostname, claims, origin, operation } = volume
+  const entry = ReleasePoint.create({ volumeId: id, volumeName: name })
+  if (operation === undefined || operation.fenced) return { ...entry, failure: 'its data was out of reach' }
+  const point = RestorePoint.create({
+    id: operation.keepAs.slice(`${name}.`.length),
+    kind: PointKind.REPLACED,
+    nodeId: volume.nodeId,
+    timeMs: context.dateMs,
+    sizeBytes: volume.sizeBytes,
+    beforeRelease: release.number,
+    volume: { id, name, labels, driver, hostname, claims, origin },
+    keptAs: operation.keepAs,
+  })
+  return { ...entry, id: point.id, point }
+}
+
+/** The old files of an upgrade have every row, unlike the point from before its pause. Call this before the commit. */
+export function keepUpgradedFiles(run: Run, volume: Volume): void {
+  if (listMigrationRuns(run.view, run.release).length > 0) return
+  const replaced = toReplacedPoint(run, volume)
+  change(run, replaced, { id: replaced.id, point: replaced.point, failure: replaced.failure })
+}

@@ -1,0 +1,70 @@
+/** Migrations destroy data in PostgreSQL and in a volume on another node, and docs/guides/undo.md brings it back. */
+import assert from 'node:assert/strict'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { loadImages } from '../apps/images.ts'
+import { inTask } from '../kit/backup-cluster.ts'
+import { TestCluster, type TestHost } from '../kit/cluster.ts'
+import { CREATE_TABLES, DROP_EMAIL, queryShop, shopFiles, type ShopVersion } from '../kit/migrating-shop.ts'
+import { TestUsers } from '../kit/users.ts'
+
+const ROLL_BACK = 'essaim stack rollback --data shop'
+
+let cluster: TestCluster
+let users: TestUsers
+let m1: TestHost
+let w1: TestHost
+
+const run = (command: string): Promise<string> => users.run('local', `${command} 2>&1`)
+const readCustomers = (): Promise<string> => queryShop(w1, 'select * from customers')
+const readCodeAndUploads = (): Promise<string> => inTask(m1, 'shop_web', 'echo $(cat /code) $(ls /uploads)')
+
+function deploy(version: ShopVersion): Promise<string> {
+  for (const [path, text] of Object.entries(shopFiles({ ...version, databaseRole: 'worker' }))) users.write(path, text)
+  return run('essaim stack deploy shop')
+}
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2rdata', hosts: ['m1', 'w1'] })
+  m1 = cluster.host('m1')
+  w1 = cluster.host('w1')
+  users = new TestUsers(cluster, m1)
+  mkdirSync(join(users.folder, 'app'))
+  await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
+  await deploy({ code: 'one', sql: CREATE_TABLES, script: 'touch /uploads/logo' })
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+test('a rollback with data brings back a dropped column and deleted files, and the new code never sees them', async () => {
+  const deployed = await deploy({ code: 'two', sql: DROP_EMAIL, script: 'rm /uploads/logo' })
+  for (const name of ['shop_db', 'shop_uploads']) assert.ok(deployed.includes(`+ restore point ${name}`), deployed)
+  assert.equal(await readCustomers(), 'Ada')
+  assert.match(await run('essaim stack rollback --dry-run shop'), /shop_migrate of release 2 stays in place/)
+
+  assert.match(await run(ROLL_BACK), /volume shop_db \(returns to 20/)
+  assert.equal(await readCustomers(), 'Ada|ada@example.org')
+  assert.equal(await readCodeAndUploads(), 'one logo')
+  assert.equal(await queryShop(w1, 'select distinct code from visits'), 'one')
+})
+
+test('a second rollback with data undoes the first', async () => {
+  await run(ROLL_BACK)
+  assert.equal(await readCustomers(), 'Ada')
+  assert.equal(await readCodeAndUploads(), 'two')
+})
+
+test('a database returns to its old image and its files after the new image has damaged them', async () => {
+  const entrypoint = '["sh", "-c", "rm -r /var/lib/postgresql/data/base; exit 1", "--"]'
+  users.write('app/Dockerfile', `FROM postgres:15\nENTRYPOINT ${entrypoint}\nCMD ["postgres"]`)
+  await run('essaim build --quiet --tag postgres:15.99 app')
+  await queryShop(w1, "insert into customers values ('Grace') returning name")
+  const failed = deploy({ code: 'two', sql: DROP_EMAIL, script: 'rm /uploads/logo', databaseImage: 'postgres:15.99' })
+  await assert.rejects(failed, /essaim stack rollback --data shop 4/)
+
+  await run(ROLL_BACK)
+  assert.equal(await readCustomers(), 'Ada\nGrace')
+})

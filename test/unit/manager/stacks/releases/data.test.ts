@@ -1,0 +1,214 @@
+/** Restore points in releases, and rollbacks with data. The nodes run their real loop for volumes on simulated disks. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/gen/backup.ts'
+import {
+  ApiSettings,
+  PointGoal,
+  PointResult,
+  PointState,
+  StoredUser,
+  type Volume,
+} from '../../../../../proto/gen/objects.ts'
+import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
+import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { VolumeWorker } from '../../../../sim/volume-worker.ts'
+import { shop, startsOf } from './shop.ts'
+
+type Changes = Readonly<Record<string, ServiceSketch>>
+
+const WITH_DATA = ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { data: true } } })
+const NO_SPACE = PointResult.create({ state: PointState.FAILED, reason: 'its disk is full' })
+const labelled = (value: string): Changes => ({ db: { labels: { 'essaim.restore-points': value } } })
+
+function version(number: number, changes: Changes = {}): StackSketch {
+  return shop(`app:${number}`, {
+    ...changes,
+    worker: { replicas: 'global' },
+    db: { folder: '', volume: 'shop_db', ...changes['db'] },
+    migrate: { volume: 'shop_files', ...changes['migrate'] },
+  })
+}
+
+const volumeOf = (scene: ReleaseScene, name: string): Volume =>
+  scene.view.byName('volume', name)[0] ?? assert.fail(name)
+
+/** Deploys version 1. @param refusal what the nodes answer to each order of a point */
+async function startShop(changes: Changes = {}, refusal?: PointResult, seed = 1): Promise<ReleaseScene> {
+  const workers = new Map<string, VolumeWorker>()
+  const observer = { workerOf: (nodeId: string) => workers.get(nodeId), opened: () => undefined }
+  const scene = await ReleaseScene.start(seed, (around, nodeId) => {
+    const worker = new VolumeWorker(around, nodeId, observer)
+    workers.set(nodeId, worker)
+    return worker
+  })
+  answerOrders(scene, refusal)
+  assert.equal((await scene.deploy(version(1, changes))).State, 'complete')
+  return scene
+}
+
+/** The simulated disks keep no points, so this answers for the nodes. */
+function answerOrders(scene: ReleaseScene, refusal: PointResult | undefined): void {
+  scene.cluster.clock.after(1_000, () => answerOrders(scene, refusal))
+  const answering = scene.cluster.leader()?.manager?.store.update((view) => {
+    for (const { id, nodeId, pointOrder: order } of view.list('volume')) {
+      if (order === undefined) continue
+      const result =
+        refusal ?? PointResult.create({ state: order.goal === PointGoal.TAKE ? PointState.TAKEN : PointState.READY })
+      writePointResult(view, view.get('node', nodeId)!, { volumeId: id, pointId: order.id, goal: order.goal, result })
+    }
+  })
+  answering?.catch(() => undefined)
+}
+
+test('the plan names the volumes that get a restore point, and says why the others get none', async () => {
+  const scene = await startShop()
+  const describe = async (stack: StackSketch): Promise<string> => {
+    const { Changes, Warnings } = await scene.plan(stack)
+    const points = Changes.filter(({ Kind }) => Kind === 'restore point').map(
+      ({ Name, Effect = '' }) => `${Name} ${Effect}`,
+    )
+    return [...points, ...Warnings.filter((text) => text.includes('restore point'))].join('\n')
+  }
+  assert.equal(await describe(version(1)), '')
+  assert.equal(await describe(version(2)), 'shop_db before the migration\nshop_files before the migration')
+  assert.match(
+    await describe(version(1, { db: { image: 'postgres:16.9' } })),
+    /^shop_db before shop_db gets another image/,
+  )
+  assert.match(await describe(version(2, labelled('off'))), /^shop_files .*\nvolume shop_db gets no .* is off$/)
+  assert.match(
+    await describe(version(2, { migrate: { folder: '/srv/x' } })),
+    /host folder \/srv\/x gets no restore point/,
+  )
+  await scene.write((view) => view.update('volume', { ...volumeOf(scene, 'shop_db'), sizeBytes: 1e12 }))
+  assert.match(await describe(version(2)), /shop_db gets no restore point, because it is larger .*=required/)
+  assert.match(await describe(version(2, labelled('required'))), /^shop_db before/)
+})
+
+test('a release goes on without a point and says so, and its data then cannot go back', async () => {
+  const scene = await startShop({}, NO_SPACE)
+  const { State, Notes } = await scene.deploy(version(2))
+  assert.equal(State, 'complete')
+  assert.match(Notes.join(), /shop_db got no restore point, because its disk is full/)
+  await assert.rejects(scene.begin(WITH_DATA), { code: 'no-data-rollback', message: /its disk is full/ })
+})
+
+test('no migration runs without a point that a label requires', async () => {
+  const scene = await startShop(labelled('required'), NO_SPACE)
+  assert.match((await scene.deploy(version(2, labelled('required')))).Error ?? '', /its required restore point/)
+  assert.deepEqual(startsOf(scene, 'app:2'), [])
+})
+
+test('a plain rollback names the migrations that stay, and the data can still follow', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.deploy(version(3, { migrate: { exits: 1 } }))
+  const { Notes } = await scene.deploy(toRollback(1))
+  assert.match(Notes.join('\n'), /release 2 stays in place\n.*release 3 has not completed.*\n.*--data shop 1/)
+  const { State, RollbackTo } = await scene.deploy(WITH_DATA)
+  assert.deepEqual([State, RollbackTo], ['complete', 1])
+  assert.deepEqual(
+    volumeOf(scene, 'shop_db').origin?.migrations.map(({ release }) => release),
+    [1],
+  )
+  assert.match((await scene.plan(toRollback(2))).Warnings.join(), /lacks the migration shop_migrate of release 2/)
+})
+
+test('after a restore behind a migration, the same file runs that migration once more', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  const points = [scene.view.get('release', 'shop/2')!.points[0]!.point!]
+  const { volumes } = await scene.ask<StartedRestore>(
+    ControlService.startRestore,
+    StartRestoreRequest.create({ points }),
+  )
+  assert.match(volumes[0]!.warning, /"essaim stack rollback shop 1".*"essaim stack deploy shop"/)
+  await scene.run(30_000)
+  const { Changes } = await scene.deploy(version(2))
+  assert.ok(Changes.some(({ Action }) => Action === 'run'))
+  assert.deepEqual((await scene.plan(version(2))).Changes, [])
+})
+
+test('a migration that was the only change runs again after its data has gone back', async () => {
+  const scene = await startShop()
+  const changed = version(1, { migrate: { image: 'app:2' } })
+  await scene.deploy(changed)
+  await scene.deploy(WITH_DATA)
+  await scene.deploy(changed)
+  assert.equal(startsOf(scene, 'app:2').length, 2)
+})
+
+test('data does not go back if another stack uses it, its database has peers, or the user does not own it', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.deploy({ name: 'blog', services: { reader: { volume: 'shop_files' } } })
+  await assert.rejects(scene.begin(WITH_DATA), /shop_files is also used outside the stack, by blog_reader/)
+  await scene.remove('blog_reader')
+  await scene.update('shop_db', (spec) => ({
+    ...spec,
+    mode: { mode: { $case: 'replicated', value: { replicas: 2 } } },
+  }))
+  await assert.rejects(scene.begin(WITH_DATA), /shop_db has peers/)
+  await scene.write((view) => {
+    const spec = { annotations: { name: 'ci' }, role: 'deployer', grants: { Stacks: { values: ['shop'] } } }
+    view.create('user', StoredUser.create({ id: 'u1', spec }))
+    view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ enabled: true }) })
+  })
+  scene.caller = { kind: 'user', userId: 'u1', images: [] }
+  await assert.rejects(scene.begin(WITH_DATA), { code: 'not-granted', message: /restore the volume shop_db/ })
+})
+
+const FAULTS: Readonly<Record<string, (scene: ReleaseScene) => Promise<unknown>>> = {
+  cancel: async (scene) => scene.cancel((await scene.history())[0]!).catch(() => undefined),
+  async leader({ cluster }) {
+    const leader = cluster.leader()!
+    leader.crash(true)
+    await cluster.restartManager(leader)
+  },
+  async node(scene) {
+    const worker = scene.cluster.workers.find(({ nodeId }) => nodeId === volumeOf(scene, 'shop_db').nodeId)!
+    worker.crash(true)
+    await scene.run(30_000)
+    await scene.cluster.drive(worker.start())
+  },
+}
+
+test('whatever interrupts a rollback with data, code and all volumes end at the same release, and the stack runs', async () => {
+  const steps = fc.constantFrom('stage', 'stop', 'exchange', 'start')
+  const faults = fc.constantFrom(...Object.keys(FAULTS))
+  const property = fc.asyncProperty(fc.nat(1_000), steps, fc.nat(500), faults, async (seed, step, delayMs, fault) => {
+    const scene = await startShop({}, undefined, seed)
+    await scene.deploy(version(2, { added: { image: 'app:2' } }))
+    const release = await scene.begin(WITH_DATA)
+    const hasBegun = async () =>
+      (await scene.get(release)).Steps.some(({ Kind, State }) => Kind === step && State !== 'pending')
+    while (!(await hasBegun())) await scene.run(100)
+    await scene.run(delayMs)
+    const earlierStarts = scene.starts.length
+    await FAULTS[fault]!(scene)
+    await scene.end(release)
+    await scene.run(30_000)
+
+    const { epoch } = volumeOf(scene, 'shop_db')
+    assert.equal(volumeOf(scene, 'shop_files').epoch, epoch)
+    const image = epoch === 0 ? 'app:2' : 'app:1'
+    const expected = [
+      ...(epoch === 0 ? ['shop_added app:2'] : []),
+      'shop_db postgres:16',
+      `shop_web ${image}`,
+      `shop_worker ${image}`,
+    ]
+    assert.deepEqual([...new Set(scene.listRunning())], expected)
+    const wrong = scene.starts.slice(earlierStarts).filter((start) => ![image, 'postgres:16'].includes(start.image))
+    assert.deepEqual(
+      wrong.map(({ service }) => service),
+      [],
+    )
+    assert.ok([...scene.view.list('volume')].every(({ operation }) => operation === undefined))
+  })
+  await fc.assert(property, { numRuns: 12, seed: 1, endOnFailure: true })
+})
