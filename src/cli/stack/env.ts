@@ -127,7 +127,9 @@ const confirm: CommandSpec = {
   help: 'Review the variables that deployers have changed, so that your deployments may use them',
   options: [{ flags: '-y, --yes', help: 'Do not show the values, and do not ask' }],
   async run(cli, [stack = ''], options) {
-    const { Variables, Unconfirmed = [] } = await cli.client().json<StackVariablesBody>('GET', pathOf(stack))
+    const { Variables, Unconfirmed = [] } = await cli
+      .client()
+      .call('GET /stacks/{name}/variables', { params: { name: stack } })
     if (Unconfirmed.length === 0) {
       cli.stderr.write(`Stack ${stack} has no variables to confirm.\n`)
       return 0
