@@ -124,8 +124,8 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
     return wait(record, obstacle, member, obstacle ? 'report' : 'install')
   }
   if (state !== 'waiting') return wait(record, '', member, 'report')
-  const ailment = findAbsence(facts, nodeId) || facts.findRegression(turn, report)
-  return wait(record, ailment, member, ailment === '' && report.uptimeMs >= SETTLE_MS ? 'keep' : 'report')
+  const problem = findAbsence(facts, nodeId) || facts.findRegression(turn, report)
+  return wait(record, problem, member, problem === '' && report.uptimeMs >= SETTLE_MS ? 'keep' : 'report')
 }
 
 /** Takes the managers first, so that old managers meet new workers as on the way up. A silent node does not hold up the others. */
@@ -178,8 +178,8 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
   const absence = findAbsence(facts, nodeId)
   if (state === 'rebooting' && absence === '')
     return advance(mark({ ...record, turn: { ...turn, eviction: undefined } }, member, 'returning'), facts)
-  const ailment = absence || facts.findRegression(turn, report) || facts.findVolumeObstacle(nodeId)
-  if (ailment || report.uptimeMs < SETTLE_MS) return wait(record, ailment, member, 'report')
+  const problem = absence || facts.findRegression(turn, report) || facts.findVolumeObstacle(nodeId)
+  if (problem || report.uptimeMs < SETTLE_MS) return wait(record, problem, member, 'report')
   return advance(leave(record, member, 'done'), facts)
 }
 
