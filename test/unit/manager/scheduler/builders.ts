@@ -9,6 +9,7 @@ export interface NodeOptions {
   readonly gpus?: readonly string[]
   readonly localSubnets?: readonly string[]
   readonly featureLevel?: number
+  readonly networkPlugin?: string
   readonly diskNearlyFull?: boolean
 }
 
@@ -24,6 +25,7 @@ export function makeNode(id: string, options: NodeOptions = {}): Node {
         memoryBytes: options.memory ?? 2 ** 33,
         generic: (options.gpus ?? []).map((named) => ({ kind: 'gpu', named })),
       },
+      engine: { plugins: options.networkPlugin ? [{ type: 'Network', name: options.networkPlugin }] : [] },
       localSubnets: [...(options.localSubnets ?? [])],
       featureLevel: options.featureLevel ?? 0,
       diskNearlyFull: options.diskNearlyFull ?? false,

@@ -181,6 +181,9 @@ test('a node that routes the subnet of a task’s overlay still gets the task', 
   assert.deepEqual(counts(core.decide(0, 100)), { b: 2, c: 2 })
 })
 
+const makePluginNetwork = (subnet: string): Network =>
+  Network.fromPartial({ id: 'net', spec: { driver: { name: 'lan' } }, ipam: { configs: [{ subnet }] } })
+
 test('a task on the network of a plugin needs a node with that plugin', () => {
   const core = coreWith({ a: {} })
   core.setNetwork(Network.fromPartial({ id: 'net', spec: { driver: { name: 'lan' } } }))
@@ -223,12 +226,16 @@ test('a waiting task is retried when the cluster changes in its favour', async (
       { cpus: 3 },
       (core) => core.setTask(makeTask('held', { cpus: 2, node: 'a', state: TaskState.SHUTDOWN }), 0),
     ],
-    ['a network moves', { networks: ['net'] }, (core) => core.setNetwork(makeNetwork('net', '10.9.0.0/24'))],
+    [
+      'the network of a plugin moves',
+      { networks: ['net'] },
+      (core) => core.setNetwork(makePluginNetwork('10.9.0.0/24')),
+    ],
   ]
   for (const [name, options, change] of cases) {
     await context.test(name, () => {
-      const core = coreWith({ a: { localSubnets: ['10.8.0.0/24'] } })
-      core.setNetwork(makeNetwork('net', '10.8.0.0/16'))
+      const core = coreWith({ a: { localSubnets: ['10.8.0.0/24'], networkPlugin: 'lan' } })
+      core.setNetwork(makePluginNetwork('10.8.0.0/16'))
       core.setTask(makeTask('held', { service: 'other', cpus: 2, node: 'a', state: TaskState.RUNNING }), 0)
       add(core, 1, options)
       assert.equal(core.decide(0, 100).assignments.length, 0)
