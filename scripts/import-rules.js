@@ -138,7 +138,7 @@ const SIBLINGS = {
   },
   'manager/stacks': { images: [], releases: ['images'], git: ['releases'] },
   overlay: { model: [], rules: ['model'], plan: ['model', 'rules'], linux: ['model'] },
-  data: { backup: [], databases: ['backup'], replication: [], points: ['backup', 'replication'] },
+  data: { backup: [], databases: ['backup'], replication: [], points: ['backup', 'replication'], history: ['backup'] },
   stacks: { 'file-trees': [], images: ['file-trees'], git: ['file-trees'] },
   monitoring: { history: [], alerts: [] },
 }

@@ -2362,6 +2362,84 @@ paths:
                 $ref: "#/components/schemas/UserJson"
         default:
           $ref: "#/components/responses/Error"
+  /volume-history:
+    get:
+      operationId: getVolumeHistory
+      tags:
+        - volume-history
+      description: Lists the restore points and backups of a volume, which may have been removed.
+      x-role: deployer
+      parameters:
+        - name: volume
+          in: query
+          description: NAME, NAME@NODE or an id. Without it, the removed volumes that can be restored are listed.
+          schema:
+            default: ""
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/VolumeHistory"
+        default:
+          $ref: "#/components/responses/Error"
+  /volume-history/restore:
+    post:
+      operationId: postVolumeHistoryRestore
+      tags:
+        - volume-history
+      description: Restores all of these volumes or none. The reply has the order of the request.
+      x-role: deployer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/HistoryRestoreRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/RestoredEntry"
+        default:
+          $ref: "#/components/responses/Error"
+  /volume-history/{volume}:
+    delete:
+      operationId: deleteVolumeHistoryByVolume
+      tags:
+        - volume-history
+      description: Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker
+        deletes only its own.
+      x-role: admin
+      parameters:
+        - name: volume
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: local
+          in: query
+          description: Deletes only what this node has. This also works without managers.
+          schema:
+            default: false
+            type: boolean
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/VolumeHistoryEntry"
+        default:
+          $ref: "#/components/responses/Error"
   /whoami:
     get:
       operationId: getWhoami
@@ -3149,6 +3227,38 @@ components:
         - certificate
         - problem
       description: Clients must accept kinds that they do not know.
+    HistoryRestoreRequest:
+      type: object
+      properties:
+        Volumes:
+          description: NAME, NAME@NODE or the id of each volume. They are replaced together.
+          type: array
+          items:
+            type: string
+        At:
+          description: The newest restore point or backup up to this time is used.
+          type: string
+        As:
+          description: The name of a new volume to restore into.
+          type: string
+        Node:
+          description: The node that gets the data.
+          type: string
+        Stack:
+          description: The stack that owns the new volume. By default, its name decides.
+          type: string
+        Points:
+          description: "Instead of `At`: the ids of entries of the history. One for each volume, or one for all."
+          type: array
+          items:
+            type: string
+        OnlyBackups:
+          description: Ignores restore points.
+          type: boolean
+        DryRun:
+          description: Returns what would be restored, and changes nothing.
+          type: boolean
+      additionalProperties: false
     HttpEnableRequest:
       type: object
       properties:
@@ -4022,6 +4132,7 @@ components:
         - network
         - subnet-overlap
         - disk-full
+        - point-deleted
         - replicas-missing
         - crash-loop
         - out-of-memory
@@ -4545,6 +4656,37 @@ components:
         - Time
         - Kind
         - Error
+    RestoredEntry:
+      type: object
+      properties:
+        Name:
+          type: string
+        Node:
+          type: string
+        Time:
+          type: string
+          format: date-time
+        KeptAs:
+          type: string
+          description: The volume that has the replaced data, or ''.
+        Stack:
+          type: string
+          description: The stack that owns the volume, or ''.
+        Warning:
+          description: Set if the data is older than a migration that the stack's code expects. It names the ways out.
+          type: string
+        UndoPoint:
+          description: The id of the replaced data in the volume's history. Restoring it undoes this restore.
+          type: string
+        Source:
+          $ref: "#/components/schemas/VolumeHistoryEntry"
+      required:
+        - Name
+        - Node
+        - Time
+        - KeptAs
+        - Stack
+        - Source
     RestoredVolume:
       type: object
       properties:
@@ -4561,6 +4703,12 @@ components:
         Stack:
           type: string
           description: The stack that owns the volume, or ''.
+        Warning:
+          description: Set if the data is older than a migration that the stack's code expects. It names the ways out.
+          type: string
+        UndoPoint:
+          description: The id of the replaced data in the volume's history. Restoring it undoes this restore.
+          type: string
       required:
         - Name
         - Node
@@ -5504,6 +5652,78 @@ components:
         - Outcome
         - Node
         - Reason
+    VolumeHistory:
+      type: object
+      properties:
+        Entries:
+          type: array
+          items:
+            $ref: "#/components/schemas/VolumeHistoryEntry"
+          description: The newest first.
+        SilentNodes:
+          type: array
+          items:
+            type: string
+          description: The hostnames of nodes that may have further points, and have not answered.
+      required:
+        - Entries
+        - SilentNodes
+    VolumeHistoryEntry:
+      type: object
+      properties:
+        ID:
+          type: string
+          description: Unique for one volume.
+        Kind:
+          type: string
+          enum:
+            - periodic
+            - release
+            - removed
+            - replaced
+            - backup
+          description: All kinds except `backup` are restore points, which are lost with their node.
+        Time:
+          type: string
+          format: date-time
+        Name:
+          type: string
+          description: The volume's name, id and stack at that time.
+        VolumeID:
+          type: string
+        Stack:
+          type: string
+        Node:
+          type: string
+          description: The hostname of the node that has the point, or that had the volume at its last backup.
+        Size:
+          type: integer
+          description: The volume's size in bytes. -1 when it is not known.
+          format: int64
+        Release:
+          type: integer
+          description: The release that ran. 0 when it is not known.
+          format: int64
+        BeforeRelease:
+          type: integer
+          description: "For the kind `release`: the release that has made it. Otherwise 0."
+          format: int64
+        KeptAs:
+          type: string
+          description: "For the kind `replaced`: the volume that has the data. Otherwise ''."
+      required:
+        - ID
+        - Kind
+        - Time
+        - Name
+        - VolumeID
+        - Stack
+        - Node
+        - Size
+        - Release
+        - BeforeRelease
+        - KeptAs
+      description: Earlier data of a volume that can be restored.
     VolumeReplication:
       type: object
       properties:

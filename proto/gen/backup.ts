@@ -204,8 +204,8 @@ export interface StartedRestore_RestoredVolume {
   readonly release: number;
   /** Set if the data is older than a migration that the stack's code expects. It names the ways out. */
   readonly warning: string;
-  /** The id of the point, or of the backup's snapshot. */
-  readonly sourceId: string;
+  /** The id that the replaced data gets as a restore point; "" if it becomes none. */
+  readonly undoPoint: string;
 }
 
 export interface RestoreStateRequest {
@@ -1474,7 +1474,7 @@ function createBaseStartedRestore_RestoredVolume(): StartedRestore_RestoredVolum
     hostname: "",
     release: 0,
     warning: "",
-    sourceId: "",
+    undoPoint: "",
   };
 }
 
@@ -1504,8 +1504,8 @@ export const StartedRestore_RestoredVolume = {
     if (message.warning !== "") {
       writer.uint32(66).string(message.warning);
     }
-    if (message.sourceId !== "") {
-      writer.uint32(74).string(message.sourceId);
+    if (message.undoPoint !== "") {
+      writer.uint32(74).string(message.undoPoint);
     }
     return writer;
   },
@@ -1578,7 +1578,7 @@ export const StartedRestore_RestoredVolume = {
             break;
           }
 
-          message.sourceId = reader.string();
+          message.undoPoint = reader.string();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -1602,7 +1602,7 @@ export const StartedRestore_RestoredVolume = {
     message.hostname = object.hostname ?? "";
     message.release = object.release ?? 0;
     message.warning = object.warning ?? "";
-    message.sourceId = object.sourceId ?? "";
+    message.undoPoint = object.undoPoint ?? "";
     return message;
   },
 };

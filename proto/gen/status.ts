@@ -37,6 +37,8 @@ export interface NodeReport {
   readonly places: readonly StoragePlace[];
   readonly strays: readonly StrayReport[];
   readonly containers: readonly ContainerTrouble[];
+  /** What the node has deleted within a day for lack of space, such as "the removed volume shop_db". */
+  readonly lostPoints: readonly string[];
 }
 
 export interface ContainerTrouble {
@@ -264,6 +266,7 @@ function createBaseNodeReport(): NodeReport {
     places: [],
     strays: [],
     containers: [],
+    lostPoints: [],
   };
 }
 
@@ -298,6 +301,9 @@ export const NodeReport = {
     }
     for (const v of message.containers) {
       ContainerTrouble.encode(v!, writer.uint32(482).fork()).ldelim();
+    }
+    for (const v of message.lostPoints) {
+      writer.uint32(722).string(v!);
     }
     return writer;
   },
@@ -379,6 +385,13 @@ export const NodeReport = {
 
           message.containers.push(ContainerTrouble.decode(reader, reader.uint32()));
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.lostPoints.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -403,6 +416,7 @@ export const NodeReport = {
     message.places = object.places?.map((e) => StoragePlace.fromPartial(e)) || [];
     message.strays = object.strays?.map((e) => StrayReport.fromPartial(e)) || [];
     message.containers = object.containers?.map((e) => ContainerTrouble.fromPartial(e)) || [];
+    message.lostPoints = object.lostPoints?.map((e) => e) || [];
     return message;
   },
 };

@@ -15,6 +15,7 @@ const REPEAT_MS = 30_000
 const ACTIVITIES: readonly (readonly [path: RegExp, text: string])[] = [
   [/^\/stacks\/[^/]+\/(plan|releases)$/, 'Checking the release, and looking up its images'],
   [/^\/backups\/enable$/, 'Checking the backup target'],
+  [/^\/volume-history\/restore$/, 'Restoring'],
   [/^\/swarm\/init$/, 'Starting the manager'],
   [/^\/swarm\/join$/, 'Joining the swarm'],
   [/^\/swarm\/packages$/, 'Sending the package'],

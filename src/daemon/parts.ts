@@ -29,6 +29,7 @@ import { createUsagePart } from './wiring/metrics.ts'
 import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
 import { createReplicator, FAILOVER_USER, replicationFeature, restartAnnouncement } from './wiring/replication.ts'
 import { createRestorePoints } from './wiring/restore-points.ts'
+import { createVolumeHistory } from './wiring/volume-history.ts'
 
 /** What the parts of a single machine need from later parts. */
 interface LaterParts {
@@ -151,10 +152,12 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
   const restorePoints = createRestorePoints(basics, parts)
+  const { points } = restorePoints
   const releaseImages = createReleaseImagesPart(basics, parts)
   const status: NodePart = createStatusPart(basics, {
     ...parts,
     places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
+    lostPoints: () => points.space.listLosses(),
     faults: () => collectWarnings(features.filter((part) => part !== status)),
     networkProblems: () => agent.worker?.networkProblems() ?? [],
   })
@@ -169,6 +172,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     logs,
     backups,
     restorePoints,
+    createVolumeHistory(basics, { ...parts, points }),
     releaseImages,
     cluster.createNodeRoutes(basics, parts),
     replicationFeature(replicator, parts.standby),
@@ -189,7 +193,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     loopPart(cluster.createTagAnswers(basics, parts)),
     loopPart(cluster.createIpamAnswers(basics, parts)),
   ]
-  return { features, metrics, historyStore, logs, releaseImages }
+  return { features, metrics, historyStore, logs, releaseImages, points }
 }
 
 function listStages(basics: Basics, parts: AllParts, api: NodePart): Stages {

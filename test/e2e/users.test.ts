@@ -176,7 +176,8 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
-  GET /backups | POST /backups/save | POST /backups/restore | GET /http/trace
+  GET /backups | POST /backups/save | POST /backups/restore | GET /volume-history | POST /volume-history/restore
+  GET /http/trace
   POST /auth | GET /distribution/{name...}/json
   GET /images/json | GET /images/{name...}/json | POST /images/load | DELETE /images/{name...}`
 const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|\n]\s*/)

@@ -70,7 +70,7 @@ async function list(ctx: Caller, deps: BackupRouteDeps): Promise<BackupStatus> {
   return deployerOf(ctx) ? { ...status, URL: '', Warnings: [] } : status
 }
 
-const deployerOf = ({ user }: Caller) => (user && !hasRole(user, 'admin') ? user : undefined)
+export const deployerOf = ({ user }: Caller) => (user && !hasRole(user, 'admin') ? user : undefined)
 
 /** Errors may quote the target and its answers. */
 const ASK_ADMIN = 'an admin can see the reason with "essaim backup ls"'
@@ -146,7 +146,8 @@ function findObstacle(command: Command, { Backups, State }: BackupSubject, sourc
   return source.untested ? 'is not tested, because its service has the label essaim.backup.test=false' : undefined
 }
 
-function parseTime(text: string | undefined, nowMs: number): number {
+/** Returns milliseconds since the epoch; 0 for no text. @throws invalid-argument `bad-time` */
+export function parseTime(text: string | undefined, nowMs: number): number {
   if (text === undefined || text === '') return 0
   const ms = instantMs(text, nowMs)
   // Times are shown in whole seconds, so the limit includes the second that it names.

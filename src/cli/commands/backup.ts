@@ -9,6 +9,7 @@ import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { LIST_FORMAT, NO_PROMPT } from '../shared-options.ts'
+import { inSeconds, RESTORE_OPTIONS, restoreVolumes } from '../volume-restore.ts'
 
 const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '--ca-cert <file>', help: "Certificate authority of the target's HTTPS server" },
@@ -20,7 +21,6 @@ const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
 ]
 
 const text = (options: OptionValues, name: string): string | undefined => options[name] as string | undefined
-const inSeconds = (time: string): string => time.replace(/\.\d+Z$/, 'Z')
 
 function readFile(options: OptionValues, name: string): string | undefined {
   const file = text(options, name)
@@ -262,14 +262,6 @@ const CLUSTER_OPTIONS: readonly OptionSpec[] = [
   { flags: '--listen-addr <address>', help: 'Listen address (default "0.0.0.0:2377")' },
   ...CREDENTIAL_OPTIONS,
 ]
-const VOLUME_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
-  { flags: '--node <node>', help: 'Node that gets the volume (default: its node, or another one if that is down)' },
-  {
-    flags: '--stack <name>',
-    help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)',
-  },
-]
 
 const restore: CommandSpec = {
   name: 'restore',
@@ -279,33 +271,20 @@ const restore: CommandSpec = {
     { flags: '--at <time>', help: 'Use the newest backup up to this time (2027-01-31T03:00:00Z, or 36h for "ago")' },
     { flags: '--cluster', help: 'Restore services, secrets, certificates, images and volumes of a lost cluster' },
     { flags: '--no-volumes', help: 'With --cluster: Restore only the state and the images' },
-    ...VOLUME_OPTIONS,
+    ...RESTORE_OPTIONS,
     ...CLUSTER_OPTIONS.map((option) => ({ ...option, help: `With --cluster: ${option.help}` })),
   ],
   async run(cli, volumes, options) {
     const isCluster = options['cluster'] === true
     if (isCluster === volumes.length > 0) throw invalidArgument('bad-restore', 'name either volumes or --cluster')
-    for (const { flags } of isCluster ? VOLUME_OPTIONS : CLUSTER_OPTIONS) {
+    for (const { flags } of isCluster ? RESTORE_OPTIONS : CLUSTER_OPTIONS) {
       const [flag = ''] = flags.split(' ')
       if (options[flag.slice(2).replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined)
         throw invalidArgument('bad-restore', `${flag} ${isCluster ? 'cannot be used' : 'works only'} with --cluster`)
     }
     if (isCluster) return restoreCluster(cli, options)
     if (options['volumes'] === false) throw invalidArgument('bad-restore', '--no-volumes works only with --cluster')
-    const body = {
-      Volumes: volumes,
-      At: text(options, 'at'),
-      As: text(options, 'as'),
-      Node: text(options, 'node'),
-      Stack: text(options, 'stack'),
-    }
-    const restored = cli.client().call('POST /backups/restore', { body, signal: cli.signal })
-    for (const volume of await withProgress(cli, restored)) {
-      const owner = body.As !== undefined && volume.Stack ? `; it belongs to the stack ${volume.Stack}` : ''
-      const kept = volume.KeptAs === '' ? '' : `; the replaced data is in the volume ${volume.KeptAs}`
-      cli.stdout.write(`${titleOf(volume)}: restored as of ${inSeconds(volume.Time)}${kept}${owner}\n`)
-    }
-    return 0
+    return restoreVolumes(cli, { Volumes: volumes, OnlyBackups: true }, options)
   },
 }
 

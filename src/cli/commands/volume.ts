@@ -4,7 +4,7 @@
  */
 import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import type { Cli, CommandSpec, ExitStatus, GroupSpec } from '../command.ts'
+import type { Cli, CommandSpec, ExitStatus, GroupSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
@@ -16,6 +16,7 @@ import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, renderSwarmVol
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 import { failover, update } from './volume-replication.ts'
+import { history, listRemovedIds, PURGE, purgeAfter, purgeVolume, restore } from './volume-history.ts'
 
 interface VolumeObject {
   readonly Name: string
@@ -168,27 +169,31 @@ const rm: CommandSpec = {
   aliases: ['remove'],
   arguments: '<volume...>',
   help: 'Remove one or more volumes',
-  options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }],
+  options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }, PURGE],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      await removeVolume(cli, name, { force: options['force'] === true })
+      const removal = removeVolume(cli, name, { force: options['force'] === true })
+      await (options['purge'] === true ? purgeAfter(cli, name, removal) : removal)
       cli.stdout.write(`${name}\n`)
     }),
 }
 
-async function pruneSwarm(cli: Cli, filters: Filters, force: boolean): Promise<ExitStatus> {
+async function pruneSwarm(cli: Cli, filters: Filters, { force, purge }: OptionValues): Promise<ExitStatus> {
   const unused = await listSwarmVolumes(cli, { ...filters, dangling: ['true'] })
   const names = unused.map(formatReference)
   const question = `WARNING! This will remove these volumes with their data:\n${names.join('\n')}\nAre you sure you want to continue?`
-  if (unused.length > 0 && !force && !(await confirmed(cli, question))) return 0
-  let reclaimed = 0
+  if (unused.length > 0 && force !== true && !(await confirmed(cli, question))) return 0
+  const removed: SwarmVolume[] = []
   const byId = new Map(unused.map((volume) => [volume.ID, volume]))
   const status = await forEach(cli, [...byId.keys()], async (id) => {
     await cli.client().call('DELETE /swarm/volumes/{id}', { params: { id } })
     const volume = byId.get(id) as SwarmVolume
-    reclaimed += Math.max(0, volume.Size)
+    if (purge === true) await purgeVolume(cli, id)
+    removed.push(volume)
     cli.stdout.write(`${formatReference(volume)}\n`)
   })
+  const kept = await listRemovedIds(cli)
+  const reclaimed = removed.reduce((sum, { ID, Size }) => sum + (kept.includes(ID) ? 0 : Math.max(0, Size)), 0)
   cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
   return status
 }
@@ -200,11 +205,12 @@ const prune: CommandSpec = {
     { flags: '-a, --all', help: 'Remove all unused volumes, not just anonymous ones' },
     { flags: '--filter <filter>', list: true, help: 'Provide filter values (e.g. "label=<label>")' },
     NO_PROMPT,
+    PURGE,
     { ...ALL_NODES, help: 'Remove the named volumes that nothing uses, on all nodes of the swarm (Essaim only)' },
   ],
   async run(cli, _args, options) {
     if (options['allNodes'] === true)
-      return await pruneSwarm(cli, parseFilters(options['filter'] as string[] | undefined), options['force'] === true)
+      return await pruneSwarm(cli, parseFilters(options['filter'] as string[] | undefined), options)
     const which = options['all'] === true ? 'all local volumes' : 'anonymous local volumes'
     if (
       options['force'] !== true &&
@@ -223,7 +229,10 @@ const prune: CommandSpec = {
     })
     if ((report.VolumesDeleted ?? []).length > 0)
       cli.stdout.write(`Deleted Volumes:\n${(report.VolumesDeleted ?? []).join('\n')}\n\n`)
-    cli.stdout.write(`Total reclaimed space: ${humanSize(report.SpaceReclaimed)}\n`)
+    let reclaimed = report.SpaceReclaimed
+    if (options['purge'] === true)
+      for (const name of report.VolumesDeleted ?? []) reclaimed += (await purgeVolume(cli, name, { local: true })) ?? 0
+    cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
     return 0
   },
 }
@@ -253,7 +262,7 @@ const move: CommandSpec = {
 const volume: GroupSpec = {
   name: 'volume',
   help: 'Manage volumes',
-  commands: [create, failover, inspect, ls, move, prune, rm, update],
+  commands: [create, failover, history, inspect, ls, move, prune, restore, rm, update],
 }
 
 export default [volume]

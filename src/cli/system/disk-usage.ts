@@ -1,8 +1,8 @@
 /** Formats the output of `system df`. Follows docker/cli, cli/command/formatter/disk_usage.go. */
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
-import { usageTotals, type DiskUsageReply } from '../../shared/api-types/disk-usage.ts'
+import { usageTotals, type DiskUsageReply, type UsageTotals } from '../../shared/api-types/disk-usage.ts'
 import type { ImageSummary } from '../../shared/api-types/images.ts'
-import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
+import type { BuildCacheRecord, PointUsage } from '../../shared/api-types/system.ts'
 import type { Volume } from '../../shared/api-types/volumes.ts'
 import { humanDuration } from '../../shared/base/units.ts'
 import { cutId, ellipsis, formatImage } from '../output/container-rows.ts'
@@ -16,6 +16,7 @@ export function renderTotals(usage: DiskUsageReply, format: string | undefined):
     { type: 'Containers', ...containers },
     { type: 'Local Volumes', ...volumes },
     { type: 'Build Cache', ...buildCache },
+    ...(usage.RestorePoints ? [{ type: 'Restore Points', ...sumPoints(usage.RestorePoints) }] : []),
   ]
   return renderListing(rows, {
     fields: {
@@ -34,7 +35,7 @@ export function renderTotals(usage: DiskUsageReply, format: string | undefined):
   })
 }
 
-export function renderDetails({ Images, Containers, Volumes, BuildCache }: DiskUsageReply, nowMs: number): string {
+export function renderDetails({ Images, Containers, Volumes, BuildCache, RestorePoints }: DiskUsageReply, nowMs: number): string {
   const ago = (seconds: number): string => `${humanDuration(nowMs / 1000 - seconds)} ago`
   return [
     'Images space usage:\n\n',
@@ -45,6 +46,7 @@ export function renderDetails({ Images, Containers, Volumes, BuildCache }: DiskU
     volumeTable(Volumes ?? []),
     `\nBuild cache usage: ${humanSize(usageTotals({ BuildCache: BuildCache ?? [] }).buildCache.TotalSize)}\n\n`,
     cacheTable(BuildCache ?? [], ago),
+    RestorePoints ? `\nRestore Points space usage:\n\n${pointTable(RestorePoints)}` : '',
   ].join('')
 }
 
@@ -117,5 +119,24 @@ function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
       Shared: ['SHARED', ({ Shared }) => String(Shared)],
     },
     columns: '{{.ID}}\t{{.CacheType}}\t{{.Size}}\t{{.CreatedSince}}\t{{.LastUsedSince}}\t{{.UsageCount}}\t{{.Shared}}',
+  })
+}
+
+/** All of them yield when live data needs their space. */
+function sumPoints(points: readonly PointUsage[]): UsageTotals {
+  const TotalSize = points.reduce((total, { Size }) => total + Math.max(0, Size), 0)
+  const TotalCount = points.reduce((total, { Count }) => total + Count, 0)
+  return { TotalCount, ActiveCount: 0, TotalSize, Reclaimable: TotalSize }
+}
+
+function pointTable(points: readonly PointUsage[]): string {
+  return renderListing(points, {
+    fields: {
+      Name: ['VOLUME NAME', ({ Name }) => Name],
+      Kind: ['KIND', ({ Kind }) => Kind],
+      Count: ['COUNT', ({ Count }) => String(Count)],
+      Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size))],
+    },
+    columns: '{{.Name}}\t{{.Kind}}\t{{.Count}}\t{{.Size}}',
   })
 }

@@ -66,6 +66,7 @@ import { findReleasedImage } from './released-images.ts'
 import { imagesOfServices } from './service-images.ts'
 import { toolVersions } from './tool-versions.ts'
 import { withClusterFields } from '../../api/routes/cluster-fields.ts'
+import type { RestorePoints } from '../../data/points/index.ts'
 
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
@@ -78,6 +79,7 @@ export interface RouteParts {
   readonly bus: EventBus
   readonly images: ImageService
   readonly volumes: VolumeService
+  readonly points: Pick<RestorePoints, 'space'>
   readonly plugins: NodePlugins
   readonly disk: Pick<DiskWatch, 'isNearlyFull'>
   readonly devices: DeviceCatalog
@@ -279,7 +281,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
 }
 
 async function diskUsage(
-  { builder, engine, images, volumes }: RouteParts,
+  { builder, engine, images, volumes, points }: RouteParts,
   types: ReadonlySet<string>,
 ): Promise<DiskUsage> {
   const [containers, used, cache] = await Promise.all([
@@ -287,7 +289,9 @@ async function diskUsage(
     types.has('volume') ? volumes.usage() : [],
     types.has('build-cache') ? builder.cache() : [],
   ])
+  const kept = types.has('volume') ? points.space.listUsage() : []
   return {
+    ...(kept.length > 0 && { RestorePoints: kept }),
     LayersSize: types.has('image') ? images.layersSize() : 0,
     Images: types.has('image') ? images.list({ filters: NO_FILTERS, sharedSize: true, containerCount: true }) : [],
     Containers: containers,

@@ -13,6 +13,8 @@ export interface ReportSources {
   readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'inspect' | 'events' | 'noticeMemoryKills'>
   /** Returns what is wrong with the parts of this node. */
   faults(): Promise<readonly string[]>
+  /** See `NodeReport.lostPoints`. */
+  lostPoints(): readonly string[]
 }
 
 export async function createReport(sources: ReportSources, ends: ContainerEnds) {
@@ -31,6 +33,7 @@ export async function createReport(sources: ReportSources, ends: ContainerEnds) 
     strays,
     containers,
     warnings,
+    lostPoints: sources.lostPoints(),
     proxyProblem: Problem,
     routes: toRouteReports(Routes),
   })

@@ -179,7 +179,7 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
     }
     if (key === 'POST /stacks/{name}/git')
       return Object.entries(GIT_FIELDS).flatMap(([field, noun]) => named(noun, received, field))
-    if (key.startsWith('POST /backups/'))
+    if (key.startsWith('POST /backups/') || key === 'POST /volume-history/restore')
       return [
         ...named('volume', { names: query.all('volume') }, 'names'),
         ...Object.entries(RESTORE_FIELDS).flatMap(([field, noun]) => named(noun, received, field)),

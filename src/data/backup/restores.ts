@@ -1,5 +1,5 @@
 /** A manager's part of restoring volumes: it starts the operation, serves the backup to the node, and waits. */
-import { DumpReader, type StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import { DumpReader, type StartedRestore, type StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { BackupChoice, BackupSettings, Volume } from '../../../proto/gen/objects.ts'
 import type { RestoredVolume } from '../../shared/api-types/backups.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
@@ -20,14 +20,30 @@ export interface RestoreComponents {
 
 const POLL_MS = 250
 
-/** Resolves when the volumes have the data of their backups. The restore continues if the signal aborts. */
-export async function restoreVolumes(
-  components: RestoreComponents,
-  request: StartRestoreRequest,
-  signal: AbortSignal,
-): Promise<readonly RestoredVolume[]> {
+type Waiting = Pick<RestoreComponents, 'clock' | 'control'>
+
+/**
+ * Resolves when the volumes have the data of their backups or restore points. The restore continues if the signal aborts.
+ *
+ * @throws failed-precondition `restore-failed`; the leader's refusal
+ */
+export async function restoreVolumes(components: Waiting, request: StartRestoreRequest, signal: AbortSignal): Promise<readonly RestoredVolume[]> {
+  const started = await components.control.startRestore(request, signal)
+  if (!request.dryRun) await awaitRestore(components, started, signal)
+  return started.volumes.map(({ name, hostname, timeMs, keptAs, stack, warning, undoPoint }) => ({
+    Name: name,
+    // A leader of the previous release names one node for all.
+    Node: hostname || started.hostname,
+    Time: new Date(timeMs).toISOString(),
+    KeptAs: keptAs,
+    Stack: stack,
+    ...(warning !== '' && { Warning: warning }),
+    ...(undoPoint !== '' && { UndoPoint: undoPoint }),
+  }))
+}
+
+async function awaitRestore(components: Waiting, { operationId, volumes }: StartedRestore, signal: AbortSignal): Promise<void> {
   const { control } = components
-  const { operationId, hostname, volumes } = await control.startRestore(request, signal)
   const until = (volumeId: string, isDone: (volume: Volume) => boolean) =>
     awaitVolume(components, volumeId, isDone, signal)
   const ended = await Promise.all(
@@ -44,17 +60,10 @@ export async function restoreVolumes(
   // The node puts the data in place after the commit, and then reports it.
   for (const { volumeId } of volumes)
     await until(volumeId, ({ former, sizeBytes }) => former.at(-1)?.released ?? sizeBytes >= 0)
-  return volumes.map(({ name, timeMs, keptAs, stack }) => ({
-    Name: name,
-    Node: hostname,
-    Time: new Date(timeMs).toISOString(),
-    KeptAs: keptAs,
-    Stack: stack,
-  }))
 }
 
 async function awaitVolume(
-  { clock, control }: RestoreComponents,
+  { clock, control }: Waiting,
   volumeId: string,
   isDone: (volume: Volume) => boolean,
   signal: AbortSignal,

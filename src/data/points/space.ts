@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { PointKind } from '../../../proto/gen/objects.ts'
 import { usedSpace } from '../../runtime/volume/index.ts'
+import type { PointUsage } from '../../shared/api-types/system.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -99,13 +100,37 @@ export class PointSpace {
     return this.#losses.filter(({ atMs }) => atMs > sinceMs).map(({ what }) => what)
   }
 
-  async #limitPool(): Promise<void> {
-    const { clock, snapshots, assigned } = this.#components
-    const others = this.#store.list().filter(({ kind, isSnapshot }) => isSnapshot && kind === PointKind.REMOVED)
+  /** Replaced data is left out, because it counts among the volumes. */
+  listUsage(): readonly PointUsage[] {
+    const points = this.#store.list().filter(({ kind }) => kind !== PointKind.REPLACED)
+    const kindOf = ({ kind, isSnapshot }: StoredPoint): PointUsage['Kind'] => {
+      if (kind === PointKind.REMOVED) return 'removed'
+      return isSnapshot ? 'snapshots' : 'copies'
+    }
+    // Only btrfs's quotas would know each snapshot's space, and they slow every write down.
+    const { usedBytes, volumeBytes } = this.#measurePool()
+    const perSnapshot = Math.max(0, usedBytes - volumeBytes) / points.filter((point) => kindOf(point) === 'snapshots').length
+    return [...Map.groupBy(points, ({ volume }) => volume.name)].flatMap(([Name, ofVolume]) =>
+      [...Map.groupBy(ofVolume, kindOf)].map(([Kind, own]) => {
+        const estimate = usedBytes === 0 ? -1 : Math.round(perSnapshot * own.length)
+        return { Name, Kind, Count: own.length, Size: Kind === 'snapshots' ? estimate : sum(own.map(({ sizeBytes }) => sizeBytes)) }
+      }),
+    )
+  }
+
+  /** Returns the used space of the pool's file, and the part of it that volumes, their copies and removed ones explain. */
+  #measurePool(): { readonly usedBytes: number; readonly volumeBytes: number } {
+    const { snapshots, assigned } = this.#components
+    const removed = this.#store.list().filter(({ kind, isSnapshot }) => isSnapshot && kind === PointKind.REMOVED)
     const volumes = assigned().filter(({ driver }) => driver?.name === REPLICATED)
-    const budget =
-      POOL_BUDGET.bytes + POOL_BUDGET.factor * sum([...volumes, ...others].map(({ sizeBytes }) => sizeBytes))
-    if (volumes.length === 0 || (snapshots.measure()?.imageUsedBytes ?? 0) <= budget) return
+    const volumeBytes = sum([...volumes, ...removed].map(({ sizeBytes }) => sizeBytes))
+    return { usedBytes: snapshots.measure()?.imageUsedBytes ?? 0, volumeBytes }
+  }
+
+  async #limitPool(): Promise<void> {
+    const { clock, assigned } = this.#components
+    const { usedBytes, volumeBytes } = this.#measurePool()
+    if (assigned().length === 0 || usedBytes <= POOL_BUDGET.bytes + POOL_BUDGET.factor * volumeBytes) return
     const old = this.#rank('pool').spare.filter(
       ({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs < clock.wallMs() - BUDGET_AGE_MS,
     )

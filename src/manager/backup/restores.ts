@@ -35,7 +35,6 @@ import { toReader } from './reader.ts'
 
 /** A backup or a restore point. */
 interface DataSource {
-  readonly id: string
   readonly kind: NewOperation['kind']
   readonly timeMs: number
   readonly isDump: boolean
@@ -89,7 +88,7 @@ export function startRestore(
       volumeId,
       name,
       hostname: hostnameOf(node),
-      sourceId: choice.id,
+      undoPoint: !fenced && replaced.origin?.disposable === false ? suffix.slice(1) : '',
       timeMs: choice.timeMs,
       keptAs: fenced ? '' : name + suffix,
       stack: ownerOf(choice.labels),
@@ -168,7 +167,7 @@ function toPointSource(view: ReadView, point: RestorePoint, named: Node | undefi
       'bad-restore',
       `the restore point ${id} can be restored only on its node, ${hostnameOf(node)}`,
     )
-  return { id, kind: { $case: 'point', value: point }, timeMs, isDump: false, origin: original.origin, original, node }
+  return { kind: { $case: 'point', value: point }, timeMs, isDump: false, origin: original.origin, original, node }
 }
 
 function findRestorer(view: ReadView, { deployerId }: StartRestoreRequest): Deployer | undefined {
@@ -215,8 +214,8 @@ function findBackup(view: ReadView, repository: string, { atMs, snapshotIds }: S
     const name = (original ?? view.get('volume', repository.replace(/^volume-/, '')))?.name ?? repository
     throw notFound('no-backup', `volume ${name} has no backup${oldest}`)
   }
-  const { snapshotId: id, timeMs, dump: isDump, origin } = backup
-  return { id, kind: { $case: 'restore', value: { repository, backup } }, timeMs, isDump, origin, original }
+  const { timeMs, dump: isDump, origin } = backup
+  return { kind: { $case: 'restore', value: { repository, backup } }, timeMs, isDump, origin, original }
 }
 
 function choose(

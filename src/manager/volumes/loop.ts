@@ -16,6 +16,8 @@ import { hasAbandonedOrder } from './points.ts'
 
 /** A volume that cannot move is checked this often: other tasks may have made room, or a back-off may have ended. */
 const RECHECK_MS = 5_000
+/** Longer than the election of a new leader. */
+const FAILURE_KEPT_MS = 30_000
 /** Each volume has a transaction of its own. The store groups them. */
 const VOLUMES_PER_ROUND = 100
 
@@ -29,7 +31,7 @@ export interface VolumeLoopComponents {
 export class VolumeLoop extends RoundLoop {
   readonly #components: VolumeLoopComponents
   readonly #dirty = new Set<string>()
-  /** Volumes that must move and have not started to. */
+  /** Volumes that must move and have not started to, and those with a fresh failure. */
   readonly #waiting = new Set<string>()
   #recheckAtMs = 0
 
@@ -82,6 +84,7 @@ export class VolumeLoop extends RoundLoop {
     else if (!isDeepStrictEqual(origin, volume.origin)) view.update('volume', { ...volume, origin })
     else if (hasAbandonedOrder(view, volume)) view.update('volume', { ...volume, pointOrder: undefined })
     else if (volume.operation) this.#advance(view, volume)
+    else if (hasFreshFailure(volume, this.#components.clock.wallMs())) this.#waiting.add(id)
     else if (isObsolete(view, volume)) view.remove('volume', id)
     else if (needsMove(view, volume)) this.#move(view, volume)
     else if (volume.unmovable !== '') view.update('volume', { ...volume, unmovable: '' })
@@ -115,6 +118,11 @@ export class VolumeLoop extends RoundLoop {
     if (plan.kind === 'impossible' && plan.reason !== volume.unmovable)
       view.update('volume', { ...volume, unmovable: plan.reason })
   }
+}
+
+/** A new volume that a restore could not fill stays for a moment, so that the client can read why. */
+function hasFreshFailure({ secretHash, claims, failures }: Volume, nowMs: number): boolean {
+  return secretHash === '' && claims.length === 0 && failures.some(({ atMs }) => nowMs - atMs < FAILURE_KEPT_MS)
 }
 
 /** Returns true if the data is out of reach, and no slot has to wait for it. A node that still has it reports it again. */

@@ -154,6 +154,17 @@ export interface DiskUsage {
   readonly Volumes: readonly (Volume & { readonly UsageData: VolumeUsage })[]
   readonly BuildCache: readonly BuildCacheRecord[]
   readonly BuilderSize?: number
+  /** Essaim only. Absent if the node has none. */
+  readonly RestorePoints?: readonly PointUsage[] | undefined
+}
+
+/** The restore points of one volume on a node, or a removed volume. */
+export interface PointUsage {
+  readonly Name: string
+  readonly Kind: 'copies' | 'snapshots' | 'removed'
+  readonly Count: number
+  /** In bytes; -1 if it is not known. Snapshots share their blocks, so their size is an estimate. */
+  readonly Size: number
 }
 
 /** In a manager's answer to `/_ping`: the id of its cluster, and the addresses of all managers, with commas between. */

@@ -19,6 +19,7 @@ export function parseNodeReport(reply: unknown): NodeReport {
     freeBytes: toNumber(freeBytes),
     totalBytes: toNumber(totalBytes),
     warnings: toList(warnings).map(toText),
+    lostPoints: toList(toFields(reply)['lostPoints']).map(toText),
     proxyProblem: toText(proxyProblem),
     places: toList(places).map(toFields).map(toPlace),
     containers: toList(containers)

@@ -23,7 +23,21 @@ export function findSpaceProblems(node: Node, report: NodeReport | undefined): r
   const { freeBytes = 0, totalBytes = 0, places = [] } = report ?? {}
   // A node of an earlier version reports only its data root.
   const all = places.length > 0 ? places : [StoragePlace.create({ kind: 'data-root', freeBytes, totalBytes })]
-  return all.flatMap((place) => findSpaceProblem(node, place) ?? [])
+  return [...all.flatMap((place) => findSpaceProblem(node, place) ?? []), ...findLostPoints(node, report?.lostPoints ?? [])]
+}
+
+/** The full disk is not named as its cause, because that would hide the loss. */
+function findLostPoints(node: Node, lost: readonly string[]): readonly ProblemFinding[] {
+  if (lost.length === 0) return []
+  const subject = toNodeSubject(node)
+  return [
+    createFinding('point-deleted', `point-deleted/${node.id}`, {
+      subject,
+      message: `Node ${subject.name} has deleted data that it kept for undoing mistakes, because live data needed the space`,
+      detail: `it has deleted ${lost.join(', ')}`,
+      advice: 'Only a backup can bring it back. Make the disk larger. This notice ends after a day',
+    }),
+  ]
 }
 
 function findSpaceProblem(node: Node, place: StoragePlace): ProblemFinding | undefined {

@@ -143,6 +143,10 @@ export const RestoredVolume = z.object({
   KeptAs: TEXT,
   /** The stack that owns the volume, or ''. */
   Stack: TEXT,
+  /** Set if the data is older than a migration that the stack's code expects. It names the ways out. */
+  Warning: z.optional(TEXT),
+  /** The id of the replaced data in the volume's history. Restoring it undoes this restore. */
+  UndoPoint: z.optional(TEXT),
 })
 export type RestoredVolume = Infer<typeof RestoredVolume>
 

@@ -20,6 +20,7 @@ import { RELEASE_ROUTES } from './releases.ts'
 import { STACK_VARIABLE_ROUTES } from './stack-variables.ts'
 import { STATUS_ROUTES } from './status.ts'
 import { USER_ROUTES } from './users.ts'
+import { VOLUME_HISTORY_ROUTES } from './volume-history.ts'
 import { VOLUME_ROUTES } from './volumes.ts'
 
 export const OWN_ROUTES = {
@@ -38,6 +39,7 @@ export const OWN_ROUTES = {
   ...STACK_VARIABLE_ROUTES,
   ...STATUS_ROUTES,
   ...USER_ROUTES,
+  ...VOLUME_HISTORY_ROUTES,
   ...VOLUME_ROUTES,
 }
 

@@ -11,6 +11,7 @@ export const ProblemKind = z.enum([
   'network',
   'subnet-overlap',
   'disk-full',
+  'point-deleted',
   'replicas-missing',
   'crash-loop',
   'out-of-memory',

@@ -21,10 +21,10 @@ const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
 export const VOLUME_CALLS = {
   /** The reply has those of the folders in which the node has files, and those of the volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
-  /** The reply has the node's restore points of the volumes with these names: each a `RestorePoint` in base64. */
+  /** The reply has the node's removed volumes, and its points of these names or ids: each a `RestorePoint` in base64. */
   'points.list': {
     callers: MANAGERS,
-    request: z.object({ names: z.optional(TEXTS) }),
+    request: z.object({ names: TEXTS }),
     reply: listOf(z.string(), MAX_POINTS),
   },
   /** Deletes the restore points and the removed data of these volumes. */

@@ -1,0 +1,33 @@
+/** The routes `/volume-history`, which Docker does not have. */
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import type { HistoryRestoreRequest, RestoredEntry, VolumeHistory, VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import { ownRoute, type Caller } from '../own-route.ts'
+import type { ApiRoute } from '../route.ts'
+import { deployerOf, parseTime } from './backups.ts'
+
+interface Call {
+  /** Undefined for an admin. A deployer must get only the volumes of its stacks. */
+  readonly deployer: StoredUser | undefined
+  readonly signal: AbortSignal
+}
+
+export interface VolumeHistoryDeps {
+  read(reference: string, call: Call): Promise<VolumeHistory>
+  restore(request: HistoryRestoreRequest & { readonly atMs: number }, call: Call): Promise<readonly RestoredEntry[]>
+  purge(reference: string, options: { readonly local: boolean; readonly signal: AbortSignal }): Promise<readonly VolumeHistoryEntry[]>
+  nowMs(): number
+}
+
+const toCall = (caller: Caller): Call => ({ deployer: deployerOf(caller), signal: caller.signal })
+
+export function volumeHistoryRoutes(deps: VolumeHistoryDeps): readonly ApiRoute[] {
+  return [
+    ownRoute('GET /volume-history', (ctx) => deps.read(ctx.query.volume, toCall(ctx))),
+    ownRoute('POST /volume-history/restore', (ctx) =>
+      deps.restore({ ...ctx.body, atMs: parseTime(ctx.body.At, deps.nowMs()) }, toCall(ctx)),
+    ),
+    ownRoute('DELETE /volume-history/{volume}', ({ params, query, signal }) =>
+      deps.purge(params.volume, { local: query.local, signal }),
+    ),
+  ]
+}

@@ -1,0 +1,71 @@
+/** What `essaim volume restore` and `essaim backup restore` have in common: the question, the restore, and its report. */
+import type { RestoredVolume } from '../shared/api-types/backups.ts'
+import { describeEntry, type HistoryRestoreRequest } from '../shared/api-types/volume-history.ts'
+import { humanDuration } from '../shared/base/units.ts'
+import { titleOf, withProgress } from './backup-progress.ts'
+import type { Cli, ExitStatus, OptionSpec, OptionValues } from './command.ts'
+import { confirmed } from './confirm.ts'
+
+export const RESTORE_OPTIONS: readonly OptionSpec[] = [
+  { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
+  { flags: '--node <node>', help: 'Node that gets a backup (default: the node of the volume, or another one if that is down)' },
+  { flags: '--stack <name>', help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)' },
+  { flags: '-y, --yes', help: 'Do not ask before data is replaced' },
+]
+
+export const inSeconds = (time: string): string => time.replace(/\.\d+Z$/, 'Z')
+export const formatAge = (time: string, nowMs: number): string =>
+  `${humanDuration(Math.max(0, nowMs - Date.parse(time)) / 1_000).toLowerCase()} ago`
+
+/** Asks only at a terminal, and not for `--as`, which replaces nothing. */
+export async function restoreVolumes(
+  cli: Cli,
+  chosen: Pick<HistoryRestoreRequest, 'Volumes' | 'Points' | 'OnlyBackups'>,
+  options: OptionValues,
+): Promise<ExitStatus> {
+  const { at, as, node, stack } = options as Partial<Record<string, string>>
+  const wanted = { ...chosen, At: at, As: as, Node: node, Stack: stack }
+  const asks = cli.stdin.isTTY && options['yes'] !== true && as === undefined
+  const body = asks ? await askAbout(cli, wanted) : wanted
+  if (body === undefined) {
+    cli.stderr.write('Nothing was changed.\n')
+    return 1
+  }
+  const request = { body, signal: cli.signal }
+  // Scripts also work with managers of the previous release, which have only the first route.
+  const restoring: Promise<readonly RestoredVolume[]> =
+    chosen.OnlyBackups === true && !asks
+      ? cli.client().call('POST /backups/restore', request)
+      : cli.client().call('POST /volume-history/restore', request)
+  report(cli, await withProgress(cli, restoring), body)
+  return 0
+}
+
+/** Returns a request for exactly the data that the user has agreed to; undefined after a no. */
+async function askAbout(cli: Cli, wanted: HistoryRestoreRequest): Promise<HistoryRestoreRequest | undefined> {
+  const plan = await cli.client().call('POST /volume-history/restore', { body: { ...wanted, DryRun: true } })
+  for (const volume of plan) {
+    const { Time, Source, Warning } = volume
+    cli.stdout.write(`${titleOf(volume)} returns to ${inSeconds(Time)}, ${formatAge(Time, cli.now())} (${describeEntry(Source)}).\n`)
+    if (Warning) cli.stdout.write(`WARNING: ${Warning}\n`)
+  }
+  if (plan.some(({ KeptAs }) => KeptAs !== ''))
+    cli.stdout.write('The tasks that use it restart without the later changes. The current data is kept, so you can undo this.\n')
+  if (!(await confirmed(cli, 'Restore?'))) return undefined
+  return { ...wanted, At: undefined, Points: plan.map(({ Source }) => Source.ID) }
+}
+
+function report(cli: Cli, restored: readonly RestoredVolume[], { As, Volumes = [] }: HistoryRestoreRequest): void {
+  for (const volume of restored) {
+    const { Time, KeptAs, Stack, Warning } = volume
+    const owner = As !== undefined && Stack ? `; it belongs to the stack ${Stack}` : ''
+    const kept = KeptAs === '' ? '' : `; the replaced data is in the volume ${KeptAs}`
+    cli.stdout.write(`${titleOf(volume)}: restored as of ${inSeconds(Time)}${kept}${owner}\n`)
+    cli.stderr.write(`The data of ${volume.Name} is from ${formatAge(Time, cli.now())}.\n`)
+    if (Warning) cli.stderr.write(`WARNING: ${Warning}\n`)
+  }
+  const undoable = restored.filter(({ UndoPoint }) => UndoPoint !== undefined)
+  const names = undoable.map(({ Name, Node }) => (Volumes.includes(Name) ? Name : `${Name}@${Node}`))
+  const point = undoable[0]?.UndoPoint
+  if (point !== undefined) cli.stderr.write(`To undo this: essaim volume restore --point ${point} ${names.join(' ')}\n`)
+}

@@ -1,0 +1,49 @@
+/** Serves the history of volumes to clients, and this node's part of it to the managers. */
+import { PointKind } from '../../../proto/gen/objects.ts'
+import { volumeHistoryRoutes } from '../../api/routes/volume-history.ts'
+import { decodePoint, encodePoint } from '../../data/history/entries.ts'
+import type { RestorePoints } from '../../data/points/index.ts'
+import { MAX_POINTS } from '../../shared/peer/calls/volumes.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+
+interface Needs {
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly swarm: SwarmNode
+  readonly points: RestorePoints
+}
+
+const load = () => import('../../data/history/index.ts')
+
+export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, points }: Needs): NodePart {
+  peers.onCall('points.list', async ({ names }) =>
+    points.store
+      .listRestorable()
+      .filter(({ kind, volume }) => kind === PointKind.REMOVED || names.includes(volume.name) || names.includes(volume.id))
+      .slice(-MAX_POINTS)
+      .map(encodePoint),
+  )
+  peers.onCall('points.delete', async ({ volumeIds }) => {
+    await points.purge(volumeIds)
+    return {}
+  })
+  const components = { clock, control, peers }
+  return {
+    routes: volumeHistoryRoutes({
+      nowMs: () => clock.wallMs(),
+      read: async (reference, call) => (await load()).readHistory(components, reference, call),
+      restore: async (request, call) => (await load()).restoreFromHistory(components, request, call),
+      async purge(reference, { local, signal }) {
+        const { purgeHistory, listPurged } = await load()
+        if (swarm.status().manager && !local) return await purgeHistory(components, reference, signal)
+        const own = points.store.list().flatMap((point) => decodePoint(encodePoint(point), point.volume) ?? [])
+        const purged = listPurged(own, reference)
+        await points.purge(purged.map(({ volume }) => volume.id))
+        return purged.map(({ entry }) => entry)
+      },
+    }),
+  }
+}

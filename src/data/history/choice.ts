@@ -1,0 +1,121 @@
+/** Finds the history of the volume that a user means, and the entry to restore. In doubt, it refuses. Pure. */
+import type { Volume } from '../../../proto/gen/objects.ts'
+import { failedPrecondition, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
+import type { HistoryItem } from './entries.ts'
+
+type NodeName = Pick<Volume, 'nodeId' | 'hostname'>
+
+export interface Catalog {
+  /** The volumes that exist. */
+  readonly volumes: readonly Volume[]
+  /** The newest first. */
+  readonly items: readonly HistoryItem[]
+  /** The nodes whose points are missing in `items`. */
+  readonly silent: readonly NodeName[]
+}
+
+export interface Wish {
+  /** The id of an entry, or ''. */
+  readonly id: string
+  /** The newest entry up to this time is wanted; 0 for no limit. */
+  readonly atMs: number
+}
+
+/** Shorter texts are taken as names only. */
+const SHORTEST_ID_PREFIX = 8
+const GLOBAL_SLOT = 0
+
+/** @param reference NAME, NAME@NODE, or the beginning of an id */
+export function isMeant(reference: string, { id, name, hostname }: Pick<Volume, 'id' | 'name' | 'hostname'>): boolean {
+  if (reference === name || reference === `${name}@${hostname}`) return true
+  return reference.length >= SHORTEST_ID_PREFIX && id.startsWith(reference)
+}
+
+/** Returns true if two volumes of one name hold the data of different tasks of a service. */
+function areReplicas(left: Volume, right: Volume): boolean {
+  if (left.id === right.id) return false
+  return left.claims.some(({ serviceName, slots }) => {
+    const others = right.claims.find((claim) => claim.serviceName === serviceName)?.slots
+    if (others === undefined) return false
+    return slots.includes(GLOBAL_SLOT) ? left.hostname !== right.hostname : !slots.some((slot) => others.includes(slot))
+  })
+}
+
+/** Returns the part of the catalog that concerns a reference. A volume's history includes its removed predecessors. */
+export function narrow(catalog: Catalog, reference: string): Catalog {
+  const volumes = catalog.volumes.filter((volume) => isMeant(reference, volume))
+  const existing = new Set(catalog.volumes.map(({ id }) => id))
+  const belongs = ({ volume: earlier }: HistoryItem): boolean => {
+    const namesakes = volumes.filter(({ name }) => name === earlier.name)
+    if (existing.has(earlier.id)) return namesakes.some(({ id }) => id === earlier.id)
+    return isMeant(reference, earlier) || namesakes.some((volume) => !areReplicas(volume, earlier))
+  }
+  const silent = catalog.silent.filter(({ nodeId }) => volumes.length === 0 || volumes.some((each) => hasOwned(nodeId, each)))
+  return { volumes, items: catalog.items.filter(belongs), silent }
+}
+
+const hasOwned = (nodeId: string, volume: Volume): boolean =>
+  volume.nodeId === nodeId || volume.origin?.nodeIds.includes(nodeId) === true
+
+/**
+ * @throws not-found `no-restore-point`; invalid-argument `volume-ambiguous`; failed-precondition `point-ambiguous`;
+ * unavailable `history-incomplete`
+ */
+export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wish): HistoryItem {
+  const history = narrow(catalog, reference)
+  if (id !== '') return findById(history, reference, id)
+  const [volume] = history.volumes
+  // Replaced data may be the result of a mistake, or older than its time says.
+  const items = history.items.filter(({ entry }) => entry.Kind !== 'replaced')
+  if (history.volumes.length > 1) throw ambiguous(reference, history.volumes)
+  const own = items.filter((item) => volume === undefined || !areReplicas(volume, item.volume))
+  if (volume === undefined) refuseReplicas(reference, own)
+  const removed = atMs === 0 ? own.find(({ entry }) => entry.Kind === 'removed') : undefined
+  const newest = own.find(({ entry }) => atMs === 0 || Date.parse(entry.Time) <= atMs)
+  if (volume === undefined && removed !== undefined) return removed
+  const silent = history.silent.find(({ nodeId }) => volume === undefined || nodeId === volume.nodeId)
+  if (silent !== undefined) throw incomplete(reference, silent)
+  if (newest === undefined) throw nothingToRestore(reference, own.at(-1))
+  if (removed !== undefined && removed !== newest)
+    throw needsChoice(`volume ${reference} was removed, and has had other data since`, reference, removed)
+  // Any node can list a point. A restore would bring the volume's tasks and their secrets there.
+  if (volume !== undefined && newest.point !== undefined && !hasOwned(newest.point.nodeId, volume))
+    throw needsChoice(`volume ${reference} would move from ${volume.hostname} to ${newest.entry.Node}`, reference, newest)
+  return newest
+}
+
+function findById({ items, silent }: Catalog, reference: string, id: string): HistoryItem {
+  const [item, ...others] = items.filter(({ entry }) => entry.ID === id)
+  if (item === undefined && silent[0] !== undefined) throw incomplete(reference, silent[0])
+  if (item === undefined)
+    throw notFound('no-restore-point', `volume ${reference} has no restore point or backup ${id}; ${seeHistory(reference)}`)
+  if (others.length > 0) throw ambiguous(reference, [item, ...others].map(({ volume }) => volume))
+  return item
+}
+
+function refuseReplicas(reference: string, items: readonly HistoryItem[]): void {
+  const volumes = [...new Map(items.toReversed().map(({ volume }) => [volume.id, volume])).values()]
+  if (volumes.some((left) => volumes.some((right) => areReplicas(left, right)))) throw ambiguous(reference, volumes)
+}
+
+const seeHistory = (reference: string): string => `"essaim volume history ${reference}" lists what can be restored`
+
+function ambiguous(reference: string, volumes: readonly Volume[]): Error {
+  const choices = volumes.map(({ name, hostname, id }) => `${name}@${hostname} (${id})`).sort()
+  return invalidArgument('volume-ambiguous', `volume ${reference} is ambiguous; use one of: ${choices.join(', ')}`)
+}
+
+function incomplete(reference: string, { hostname }: NodeName): Error {
+  const cure = `start that node, or use a backup: essaim backup restore ${reference}`
+  return unavailable('history-incomplete', `node ${hostname} may have restore points of ${reference}, but does not answer; ${cure}`)
+}
+
+function nothingToRestore(reference: string, oldest: HistoryItem | undefined): Error {
+  const detail = oldest ? ` that old; the oldest data is from ${oldest.entry.Time}` : `; ${seeHistory(reference)}`
+  return notFound('no-restore-point', `volume ${reference} has nothing to restore${detail}`)
+}
+
+function needsChoice(doubt: string, reference: string, { entry }: HistoryItem): Error {
+  const command = `essaim volume restore --point ${entry.ID} ${reference}`
+  return failedPrecondition('point-ambiguous', `${doubt}; for its data as of ${entry.Time}, run "${command}"`)
+}

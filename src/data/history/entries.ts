@@ -1,0 +1,76 @@
+/** Puts restore points and backups into one form. Pure. */
+import { PointKind, RestorePoint, type BackupRepository, type Volume } from '../../../proto/gen/objects.ts'
+import type { VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+
+export interface HistoryItem {
+  readonly entry: VolumeHistoryEntry
+  /** The volume as it was captured. */
+  readonly volume: Volume
+  /** Either this or `backup` is set. */
+  readonly point?: RestorePoint
+  readonly backup?: { readonly repository: string; readonly snapshotId: string }
+}
+
+const KINDS = new Map<PointKind, VolumeHistoryEntry['Kind']>([
+  [PointKind.PERIODIC, 'periodic'],
+  [PointKind.RELEASE, 'release'],
+  [PointKind.REMOVED, 'removed'],
+  [PointKind.REPLACED, 'replaced'],
+])
+/** A restore writes the point to the store. Real ones have less than a tenth of this length. */
+const MAX_ENCODED_LENGTH = 65_536
+const NAME = /^[\w.-]{0,255}$/
+/** As in `essaim backup ls`. */
+const BACKUP_ID_LENGTH = 8
+
+export const encodePoint = (point: RestorePoint): string => Buffer.from(RestorePoint.encode(point).finish()).toString('base64')
+
+/** Reads a point that a node has listed. The node may be hostile, so this returns undefined for anything unusual. */
+export function decodePoint(text: string, node: Pick<Volume, 'nodeId' | 'hostname'>): HistoryItem | undefined {
+  if (text.length > MAX_ENCODED_LENGTH) return undefined
+  try {
+    return toPointItem({ ...RestorePoint.decode(Buffer.from(text, 'base64')), nodeId: node.nodeId }, node.hostname)
+  } catch {
+    // The bytes are no message, or its time is out of range.
+    return undefined
+  }
+}
+
+function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undefined {
+  const { id, volume, keptAs } = point
+  const kind = KINDS.get(point.kind)
+  if (volume === undefined || kind === undefined) return undefined
+  const jobs = volume.origin?.migrations.map(({ name }) => name) ?? []
+  const services = volume.claims.map(({ serviceName }) => serviceName)
+  const shown = [id, keptAs, volume.id, volume.name, ownerOf(volume.labels), volume.origin?.stack ?? '', ...jobs, ...services]
+  if (!shown.every((name) => NAME.test(name))) return undefined
+  const entry = { ...describe(volume, { ...point, origin: volume.origin }), ID: id, Kind: kind, Node: hostname }
+  return { entry: { ...entry, BeforeRelease: point.beforeRelease, KeptAs: keptAs }, volume, point }
+}
+
+export function toBackupItems({ id: repository, volume, backups }: BackupRepository): readonly HistoryItem[] {
+  if (volume === undefined) return []
+  return backups.map((backup) => ({
+    entry: { ...describe(volume, backup), ID: backup.snapshotId.slice(0, BACKUP_ID_LENGTH), Kind: 'backup' },
+    volume,
+    backup: { repository, snapshotId: backup.snapshotId },
+  }))
+}
+
+function describe(
+  volume: Volume,
+  { timeMs, sizeBytes, origin }: Pick<RestorePoint, 'timeMs' | 'sizeBytes'> & Pick<Volume, 'origin'>,
+): Omit<VolumeHistoryEntry, 'ID' | 'Kind'> {
+  return {
+    Time: new Date(timeMs).toISOString(),
+    Name: volume.name,
+    VolumeID: volume.id,
+    Stack: ownerOf(volume.labels),
+    Node: volume.hostname,
+    Size: sizeBytes,
+    Release: origin?.release ?? 0,
+    BeforeRelease: 0,
+    KeptAs: '',
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Collects the restore points of all nodes and the backups into the history of a volume, and restores from it. Each
+ * request asks the nodes, so the history has only what exists. The leader judges the rights for a restore again.
+ */
+import { StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import type { StoredUser, Volume } from '../../../proto/gen/objects.ts'
+import { mayDeploy } from '../../shared/access/index.ts'
+import type { HistoryRestoreRequest, RestoredEntry, VolumeHistory, VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
+import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import type { ControlClient } from '../../shared/peer/control-client.ts'
+import type { Peers } from '../../shared/peer/index.ts'
+import { restoreVolumes } from '../backup/restores.ts'
+import { chooseItem, isMeant, narrow, type Catalog } from './choice.ts'
+import { decodePoint, toBackupItems, type HistoryItem } from './entries.ts'
+
+export interface HistoryComponents {
+  readonly clock: Clock
+  readonly control: ControlClient
+  readonly peers: Pick<Peers, 'askAll' | 'call'>
+}
+
+export interface HistoryCall {
+  /** Undefined for an admin. */
+  readonly deployer: StoredUser | undefined
+  readonly signal: AbortSignal
+}
+
+const LIST_TIMEOUT_MS = 8_000
+/** Deleting millions of files takes long. */
+const DELETE_TIMEOUT_MS = 3_600_000
+
+/** With '', returns the removed volumes. @throws not-found `volume-not-found` */
+export async function readHistory(components: HistoryComponents, reference: string, call: HistoryCall): Promise<VolumeHistory> {
+  const catalog = await readCatalog(components, reference === '' ? [] : [reference], call)
+  const removed = { ...catalog, items: catalog.items.filter(({ entry }) => entry.Kind === 'removed') }
+  const { volumes, items, silent } = reference === '' ? removed : narrow(catalog, reference)
+  if (reference !== '' && volumes.length + items.length + silent.length === 0)
+    throw notFound('volume-not-found', `no volume, restore point or backup has the name ${reference}`)
+  return { Entries: items.map(({ entry }) => entry), SilentNodes: silent.map(({ hostname }) => hostname) }
+}
+
+/** Resolves when the volumes have their earlier data. @throws as `chooseItem` and `restoreVolumes` */
+export async function restoreFromHistory(
+  components: HistoryComponents,
+  request: HistoryRestoreRequest & { readonly atMs: number },
+  call: HistoryCall,
+): Promise<readonly RestoredEntry[]> {
+  const { As: asName = '', Node: node = '', Stack: stack = '', DryRun: dryRun = false } = request
+  const items = await chooseItems(components, request, call)
+  const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
+  // A leader of the previous release knows neither `dryRun` nor `snapshotIds`.
+  if (dryRun && featureLevel < RESTORE_POINTS_LEVEL)
+    return items.map(({ entry }) => ({ Name: asName || entry.Name, Node: '', Time: entry.Time, KeptAs: '', Stack: '', Source: entry }))
+  const atMs = Math.max(...items.map(({ entry }) => Date.parse(entry.Time)))
+  const backups = items.flatMap(({ backup }) => backup ?? [])
+  const start = StartRestoreRequest.fromPartial({
+    points: items.flatMap(({ point }) => point ?? []),
+    repositories: backups.map(({ repository }) => repository),
+    snapshotIds: Object.fromEntries(backups.map(({ repository, snapshotId }) => [repository, snapshotId])),
+    deployerId: call.deployer?.id,
+    atMs,
+    asName,
+    node,
+    stack,
+    dryRun,
+  })
+  const restored = await restoreVolumes(components, start, call.signal)
+  const orderOfReply = [...items.filter(({ point }) => point), ...items.filter(({ backup }) => backup)]
+  return items.flatMap((item) => {
+    const volume = restored[orderOfReply.indexOf(item)]
+    return volume ? { ...volume, Source: item.entry } : []
+  })
+}
+
+async function chooseItems(
+  components: HistoryComponents,
+  { Volumes = [], Points = [], OnlyBackups = false, atMs }: HistoryRestoreRequest & { readonly atMs: number },
+  call: HistoryCall,
+): Promise<readonly HistoryItem[]> {
+  if (Volumes.length === 0) throw invalidArgument('bad-restore', 'name at least one volume')
+  if (Points.length > 0 && atMs !== 0) throw invalidArgument('bad-restore', 'use either --point or --at')
+  if (Points.length > 1 && Points.length !== Volumes.length)
+    throw invalidArgument('bad-restore', 'name one point for each volume, or one for all')
+  const catalog = await readCatalog(components, Volumes, { ...call, onlyBackups: OnlyBackups })
+  const items = Volumes.map((reference, at) => chooseItem(catalog, reference, { id: Points[at] ?? Points[0] ?? '', atMs }))
+  if (new Set(items.map(({ volume }) => volume.id)).size < items.length)
+    throw invalidArgument('bad-restore', 'a volume is named twice')
+  return items
+}
+
+/** Deletes a removed volume and its points on all nodes. @throws unavailable `history-incomplete`, after the others are done */
+export async function purgeHistory(
+  components: HistoryComponents,
+  reference: string,
+  signal: AbortSignal,
+): Promise<readonly VolumeHistoryEntry[]> {
+  const call = { deployer: undefined, signal }
+  const removed = listPurged((await readCatalog(components, [], call)).items, reference)
+  const { items, silent } = await readCatalog(components, removed.map(({ volume }) => volume.name), call)
+  const purged = listPurged(items, reference)
+  for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
+    const volumeIds = [...new Set(own.map(({ volume }) => volume.id))]
+    await components.peers.call(nodeId, 'points.delete', { volumeIds }, { signal, timeoutMs: DELETE_TIMEOUT_MS })
+  }
+  const owners = purged.flatMap(({ volume }) => volume.origin?.nodeIds ?? [])
+  const missed = silent.find(({ nodeId }) => purged.length === 0 || owners.includes(nodeId))
+  if (missed)
+    throw unavailable('history-incomplete', `node ${missed.hostname} may still have data of ${reference}, but does not answer`)
+  return purged.map(({ entry }) => entry)
+}
+
+/** Returns the removed volumes that the reference means, and their points. */
+export function listPurged(items: readonly HistoryItem[], reference: string): readonly HistoryItem[] {
+  const removed = items.filter(({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference))
+  return items
+    .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
+    .filter(({ volume }) => removed.some((each) => each.volume.id === volume.id && each.volume.name === volume.name))
+}
+
+/** Returns at least all that concerns these references, and all removed volumes. */
+async function readCatalog(
+  { control, peers }: HistoryComponents,
+  references: readonly string[],
+  { deployer, signal, onlyBackups = false }: HistoryCall & { readonly onlyBackups?: boolean },
+): Promise<Catalog> {
+  const [listed, overview] = await Promise.all([control.listVolumes({ filters: {} }, signal), control.getBackups({}, signal)])
+  const volumes = listed.volumes.flatMap(({ volume }) => volume ?? [])
+  const backups = overview.items.flatMap(({ repository }) => (repository ? toBackupItems(repository) : []))
+  const names = references.map(
+    (reference) => volumes.find((volume) => isMeant(reference, volume))?.name ?? reference.replace(/@.*/s, ''),
+  )
+  const answers = onlyBackups ? [] : await peers.askAll('points.list', { names }, { signal, timeoutMs: LIST_TIMEOUT_MS })
+  const points = answers.flatMap((answer) => (answer.reply ?? []).flatMap((text) => decodePoint(text, answer) ?? []))
+  const isVisible = ({ labels }: Volume): boolean => deployer === undefined || mayDeploy(deployer, ownerOf(labels))
+  return {
+    volumes: volumes.filter(isVisible),
+    items: [...points, ...backups]
+      .filter(({ volume }) => isVisible(volume))
+      .sort((a, b) => Date.parse(b.entry.Time) - Date.parse(a.entry.Time)),
+    // A node of the previous release has no points.
+    silent: answers.filter(({ error }) => error !== undefined && !hasCode(error, 'call-unknown')),
+  }
+}

@@ -1,0 +1,76 @@
+/** The restore points and backups of volumes, in one list. Deployers see only the volumes of their stacks. */
+import * as z from 'zod/mini'
+import { RestoredVolume, VolumeRestoreRequest } from './backups.ts'
+import { FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+
+/** Earlier data of a volume that can be restored. */
+export const VolumeHistoryEntry = z.object({
+  /** Unique for one volume. */
+  ID: TEXT,
+  /** All kinds except `backup` are restore points, which are lost with their node. */
+  Kind: z.enum(['periodic', 'release', 'removed', 'replaced', 'backup']),
+  Time: TIME,
+  /** The volume's name, id and stack at that time. */
+  Name: TEXT,
+  VolumeID: TEXT,
+  Stack: TEXT,
+  /** The hostname of the node that has the point, or that had the volume at its last backup. */
+  Node: TEXT,
+  /** The volume's size in bytes. -1 when it is not known. */
+  Size: INTEGER,
+  /** The release that ran. 0 when it is not known. */
+  Release: INTEGER,
+  /** For the kind `release`: the release that has made it. Otherwise 0. */
+  BeforeRelease: INTEGER,
+  /** For the kind `replaced`: the volume that has the data. Otherwise ''. */
+  KeptAs: TEXT,
+})
+export type VolumeHistoryEntry = Infer<typeof VolumeHistoryEntry>
+
+export const VolumeHistory = z.object({
+  /** The newest first. */
+  Entries: z.array(VolumeHistoryEntry),
+  /** The hostnames of nodes that may have further points, and have not answered. */
+  SilentNodes: TEXTS,
+})
+export type VolumeHistory = Infer<typeof VolumeHistory>
+
+export const HistoryRestoreRequest = z.strictObject({
+  ...VolumeRestoreRequest.shape,
+  /** The newest restore point or backup up to this time is used. */
+  At: z.optional(TEXT),
+  /** Instead of `At`: the ids of entries of the history. One for each volume, or one for all. */
+  Points: z.optional(TEXTS),
+  /** Ignores restore points. */
+  OnlyBackups: z.optional(FLAG),
+  /** Returns what would be restored, and changes nothing. */
+  DryRun: z.optional(FLAG),
+})
+export type HistoryRestoreRequest = Infer<typeof HistoryRestoreRequest>
+
+export const RestoredEntry = z.object({ ...RestoredVolume.shape, Source: VolumeHistoryEntry })
+export type RestoredEntry = Infer<typeof RestoredEntry>
+
+export const VOLUME_HISTORY_ROUTES = {
+  /** Lists the restore points and backups of a volume, which may have been removed. */
+  'GET /volume-history': {
+    role: 'deployer',
+    query: z.object({
+      /** NAME, NAME@NODE or an id. Without it, the removed volumes that can be restored are listed. */
+      volume: z._default(TEXT, ''),
+    }),
+    reply: VolumeHistory,
+  },
+  /** Restores all of these volumes or none. The reply has the order of the request. */
+  'POST /volume-history/restore': { role: 'deployer', long: true, body: HistoryRestoreRequest, reply: z.array(RestoredEntry) },
+  /** Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker deletes only its own. */
+  'DELETE /volume-history/{volume}': {
+    role: 'admin',
+    long: true,
+    query: z.object({
+      /** Deletes only what this node has. This also works without managers. */
+      local: z._default(FLAG, false),
+    }),
+    reply: z.array(VolumeHistoryEntry),
+  },
+} satisfies RouteTable

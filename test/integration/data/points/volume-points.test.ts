@@ -1,0 +1,220 @@
+/** Restore points on a small file system that really fills up. The test takes the leader's part. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, statfsSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterEach, beforeEach, test } from 'node:test'
+import { PointFailure, PointGoal, PointOrder, PointState, Task, Volume, VolumeOperation } from '../../../../proto/gen/objects.ts'
+import { diskSpace } from '../../../../src/daemon/disk/watch.ts'
+import { RestorePoints } from '../../../../src/data/points/index.ts'
+import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
+import { Pool } from '../../../../src/data/replication/pool.ts'
+import { copyFolder, hasSameFiles, Volumes } from '../../../../src/runtime/volume/index.ts'
+import { systemClock } from '../../../../src/shared/base/clock.ts'
+import { silentLogger as logger } from '../../../../src/shared/base/logger.ts'
+import { eventually } from '../../../kit/cluster.ts'
+
+const MB = 1e6
+const LOCAL = { name: 'local', options: {} }
+const clock = systemClock({ keepAlive: false })
+const { signal } = new AbortController()
+const assigned = new Map<string, Volume>()
+let dataRoot: string
+let volumes: Volumes
+let points: RestorePoints
+
+async function open(): Promise<void> {
+  volumes = new Volumes({ dataRoot, clock, logger })
+  await volumes.start()
+  points = new RestorePoints({
+    clock,
+    logger,
+    volumes,
+    disk: volumes.cluster,
+    kept: volumes.kept,
+    // No container runs here.
+    engine: { whileFrozen: (_ids, _limitMs, work) => work() },
+    snapshots: new PointSnapshots(new Pool({ dataRoot, folder: '' })),
+    lossFile: join(dataRoot, 'losses'),
+    nodeId: () => 'node',
+    assigned: () => [...assigned.values()],
+    async report(reports) {
+      for (const { volumeId, result } of reports) assign(volumeId, { pointOrder: { ...assigned.get(volumeId)!.pointOrder!, result } })
+    },
+    measureDisk: () => diskSpace(dataRoot),
+    freeCaches: async () => rmSync(join(dataRoot, 'cache'), { force: true }),
+    makeRoom: () => Promise.resolve(),
+  })
+  points.follow()
+}
+
+async function restart(): Promise<void> {
+  await points.stop()
+  await open()
+}
+
+function assign(id: string, change: Partial<Volume>): void {
+  assigned.set(id, { ...assigned.get(id)!, ...change })
+  points.follow()
+}
+
+const fileOf = (name: string, file = 'page'): string => join(dataRoot, 'volumes', name, '_data', file)
+const listIds = (): readonly string[] => points.store.list().map(({ id }) => id.replace(/^removed-.*/, 'removed'))
+const freeBytes = (path = dataRoot): number => statfsSync(path).bavail * statfsSync(path).bsize
+const fill = (file: string, leftBytes: number): void => writeFileSync(file, Buffer.alloc(freeBytes() - leftBytes, 1))
+
+async function create(name: string, content: string | Buffer): Promise<void> {
+  await volumes.cluster.create({ name, driver: LOCAL, labels: {} })
+  writeFileSync(fileOf(name), content)
+  const fields = { id: name, name, driver: LOCAL, nodeId: 'node', origin: {}, claims: [{ serviceName: name, slots: [1] }] }
+  assign(name, Volume.fromPartial({ ...fields, secretHash: volumes.cluster.find(name)!.dataId, sizeBytes: content.length }))
+  await eventually('the description', async () => readFileSync(fileOf(name, '../volume.json'), 'utf8').includes('origin'))
+}
+
+async function remove(name: string): Promise<void> {
+  assigned.delete(name)
+  await volumes.remove(name, { force: false })
+}
+
+/** Orders the point `r<release>` of the volume db, and returns the first answer. */
+function order(release: number, goal: PointGoal) {
+  const limits = { maxBytes: 1e9, maxPauseMs: 60_000 }
+  const dataId = assigned.get('db')!.secretHash
+  assign('db', { pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...limits }) })
+  return eventually('the answer', async () => assigned.get('db')!.pointOrder!.result)
+}
+
+/** Fills a staged volume from the newest point. Returns its data id. */
+async function stageRestore(): Promise<string> {
+  const point = points.store.list().at(-1)!
+  const operation = VolumeOperation.fromPartial({ kind: { $case: 'point', value: point } })
+  const volume = { ...point.volume, operation }
+  const staged = await volumes.cluster.stage({ name: volume.name, driver: LOCAL, labels: {} }, 'restore')
+  await points.extension.operator!(volume)!.prepare({ volume, operation, staged, signal, progress: () => undefined })
+  return staged.dataId
+}
+
+async function enforce(): Promise<void> {
+  for (let round = 0; round < 4; round += 1) await points.space.enforce(signal)
+}
+
+beforeEach(async () => {
+  dataRoot = mkdtempSync('/tmp/essaim-points-')
+  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${100 * MB}`, 'points', dataRoot])
+  assigned.clear()
+  await open()
+})
+afterEach(async () => {
+  await points.stop()
+  await volumes.stop()
+  execFileSync('umount', ['--lazy', dataRoot])
+  rmSync(dataRoot, { recursive: true })
+})
+
+test('a point has the changes since its preparation, and a restart does not take it again', async () => {
+  await create('db', 'one')
+  assert.equal((await order(1, PointGoal.PREPARE)).state, PointState.READY)
+  assert.deepEqual(listIds(), [])
+  writeFileSync(fileOf('db'), 'two')
+  const taken = await order(1, PointGoal.TAKE)
+  writeFileSync(fileOf('db'), 'bad')
+  await restart()
+  assert.deepEqual(await order(1, PointGoal.TAKE), taken)
+  const dataId = await stageRestore()
+  await volumes.cluster.retire('db', 'db.before-restore-1')
+  await volumes.cluster.install(dataId)
+  assert.equal(readFileSync(fileOf('db'), 'utf8'), 'two')
+  assert.deepEqual(listIds(), ['r1', 'before-restore-1'])
+})
+
+test('unfinished points are deleted when their order ends, and after a crash', async () => {
+  await create('db', 'one')
+  await volumes.kept.createDraft(volumes.cluster.find('db')!)
+  await restart()
+  await order(1, PointGoal.PREPARE)
+  assert.equal(volumes.kept.list().length, 2)
+  points.start()
+  assign('db', { pointOrder: undefined })
+  await eventually('the drafts to be gone', async () => volumes.kept.list().length === 0)
+})
+
+test('the point at the start of a new image shows whether a file has changed, whatever its size and time', async () => {
+  const start = (image: string) => {
+    const task = Task.fromPartial({ volumeIds: ['db'], spec: { runtime: { $case: 'container', value: { image } } } })
+    return points.extension.beforeStart!(task, [assigned.get('db')!], signal)
+  }
+  const write = (text: string): void => {
+    writeFileSync(fileOf('db'), text)
+    utimesSync(fileOf('db'), 1, 1)
+  }
+  await create('db', 'running')
+  await order(1, PointGoal.TAKE_AT_START)
+  await start('db:1')
+  write('stopped')
+  await start('db:2')
+  utimesSync(fileOf('db'), 2, 2)
+  assert.equal((await order(1, PointGoal.COMPARE)).state, PointState.UNCHANGED)
+  write('changed')
+  await restart()
+  assert.equal((await order(1, PointGoal.COMPARE)).state, PointState.CHANGED)
+  write('stopped')
+  rmSync(fileOf('db'))
+  assert.equal(await hasSameFiles(fileOf('db', '.'), points.store.list()[0]!.data.path, signal), false)
+})
+
+test('a volume that fills the disk gets no point, but can be removed and restored, also after a failed attempt', async () => {
+  await create('db', Buffer.alloc(60 * MB, 1))
+  assert.equal((await order(1, PointGoal.TAKE)).cause, PointFailure.NO_SPACE)
+  fill(join(dataRoot, 'other'), 0)
+  await remove('db')
+  rmSync(join(dataRoot, 'other'))
+  await volumes.cluster.forgetRemoved(volumes.cluster.removed()[0]!)
+  await restart()
+  await volumes.cluster.discard(await stageRestore())
+  assert.deepEqual(listIds(), ['removed'])
+  await volumes.cluster.install(await stageRestore())
+  await restart()
+  assert.deepEqual(listIds(), [])
+  assign('other', Volume.create())
+  await eventually('the old link to be gone', async () => statSync(fileOf('db')).nlink === 1)
+  assert.equal(statSync(fileOf('db')).size, 60 * MB)
+})
+
+test('caches yield first, then older points; the last ones only to live data, and replaced data never', async () => {
+  for (const name of ['db', 'gone', 'old']) await create(name, Buffer.alloc(6 * MB, 1))
+  for (const release of [1, 2]) await order(release, PointGoal.TAKE)
+  assign('db', { pointOrder: undefined })
+  await remove('gone')
+  await volumes.cluster.retire('old', 'old.replaced')
+  await volumes.mount('db', 'container')
+  const stages = [
+    [join(dataRoot, 'cache'), ['r1', 'r2', 'removed', 'replaced']],
+    [join(dataRoot, 'image'), ['r2', 'removed', 'replaced']],
+    [join(dataRoot, 'larger-image'), ['r2', 'removed', 'replaced']],
+  ] as const
+  for (const [file, left] of stages) {
+    fill(file, 3.5 * MB)
+    await enforce()
+    assert.deepEqual(listIds(), left)
+  }
+  assert.equal(await points.space.yieldOne(), false)
+  assert.deepEqual(points.space.listLosses(), [])
+  for (const [at, left] of [['removed', 'replaced'], ['replaced'], ['replaced']].entries()) {
+    fill(fileOf('db', `rows-${at}`), 1.5 * MB)
+    await enforce()
+    assert.deepEqual(listIds(), left)
+  }
+  await restart()
+  assert.deepEqual(points.space.listLosses(), ['the restore point of db from before release 2', 'the removed volume gone'])
+})
+
+test('a copy on btrfs shares its blocks with the original', async () => {
+  const script = 'truncate -s 200M image; mkfs.btrfs -q --mixed image; mkdir disk; mount -o loop image disk; mkdir disk/a disk/b'
+  execFileSync('sh', ['-ec', `${script}; head -c 20M /dev/urandom > disk/a/page; sync -f disk`], { cwd: dataRoot })
+  const disk = join(dataRoot, 'disk')
+  const before = freeBytes(disk)
+  await copyFolder(join(disk, 'a'), join(disk, 'b'), { live: false, since: undefined, clock, signal })
+  execFileSync('sync', ['-f', disk])
+  assert.ok(await hasSameFiles(join(disk, 'a'), join(disk, 'b'), signal))
+  assert.ok(before - freeBytes(disk) < 5 * MB)
+})

@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { PointKind, RestorePoint, type Volume } from '../../../../proto/gen/objects.ts'
+import { chooseItem, type Catalog } from '../../../../src/data/history/choice.ts'
+import { decodePoint, encodePoint } from '../../../../src/data/history/entries.ts'
+import { hasCode } from '../../../../src/shared/base/errors.ts'
+import { volume } from '../../manager/volumes/world.ts'
+
+const { PERIODIC, REMOVED, REPLACED } = PointKind
+const node = (name: string) => ({ nodeId: name, hostname: name })
+const db = volume('db@a', { db: [1] }, { id: 'first', origin: { nodeIds: ['b', 'a'] } })
+const earlier = { ...db, id: 'earlier' }
+const replica = volume('db@c', { db: [2] }, { id: 'second' })
+
+/** The id of a point is its time. */
+const item = (timeMs: number, kind: PointKind = PERIODIC, of: Volume = db, on = of.nodeId) =>
+  decodePoint(encodePoint(RestorePoint.fromPartial({ id: String(timeMs), timeMs, kind, volume: of })), node(on))!
+
+type Case = Partial<Catalog> & { readonly reference?: string; readonly id?: string; readonly atMs?: number }
+
+/** The last column has the id of the chosen point, or the code of the refusal. */
+const CASES: readonly (readonly [string, Case, string])[] = [
+  ['takes the newest point up to the time', { items: [item(3), item(2), item(1)], atMs: 2 }, '2'],
+  ['never takes a point from after the time', { items: [item(3)], atMs: 2 }, 'no-restore-point'],
+  ['skips replaced data', { items: [item(2, REPLACED), item(1)] }, '1'],
+  ['takes replaced data that is named', { items: [item(2, REPLACED), item(1)], id: '2' }, '2'],
+  ['takes a point of an earlier owner', { items: [item(1, PERIODIC, db, 'b')] }, '1'],
+  ['refuses a point of a node that never had the volume', { items: [item(2, PERIODIC, db, 'c'), item(1)] }, 'point-ambiguous'],
+  ['refuses while the owner is silent', { items: [item(1, PERIODIC, db, 'b')], silent: [node('a')] }, 'history-incomplete'],
+  ['ignores another silent node', { items: [item(1)], silent: [node('c')] }, '1'],
+  ['takes the removed predecessor of a volume', { items: [item(1, REMOVED, earlier)] }, '1'],
+  ['refuses to choose between a removed volume and its successor', { items: [item(2), item(1, REMOVED, earlier)] }, 'point-ambiguous'],
+  ["never takes another replica's data", { items: [item(2, REMOVED, replica), item(1)] }, '1'],
+  ['refuses to choose between replicas', { volumes: [db, replica], items: [item(1)] }, 'volume-ambiguous'],
+  ['refuses to choose between removed replicas', { volumes: [], items: [item(2, REMOVED, replica), item(1, REMOVED)] }, 'volume-ambiguous'],
+  ['finds a removed replica by its node', { items: [item(2), item(1, REMOVED, replica)], reference: 'db@c' }, '1'],
+]
+
+for (const [name, { reference = 'db', id = '', atMs = 0, ...catalog }, expected] of CASES)
+  test(`a restore ${name}`, () => {
+    const choose = () => chooseItem({ volumes: [db], items: [], silent: [], ...catalog }, reference, { id, atMs })
+    if (/^\d/.test(expected)) assert.equal(choose().entry.ID, expected)
+    else assert.throws(choose, (error) => hasCode(error, expected))
+  })
+
+test("a node cannot list a point in another node's name, nor one that would break the list", () => {
+  const decode = (fields: Partial<RestorePoint>) => decodePoint(encodePoint({ ...item(1).point!, ...fields }), node('c'))
+  assert.equal(decode({ nodeId: 'a' })?.point?.nodeId, 'c')
+  for (const fields of [{ id: '1; rm -r /' }, { timeMs: 9e15 }, { volume: undefined }]) assert.equal(decode(fields), undefined)
+  assert.equal(decodePoint('/////w==', node('c')), undefined)
+})

@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { PointKind } from '../../../../proto/gen/objects.ts'
+import { listExpired, rankForDeletion, type Retained } from '../../../../src/data/points/retention.ts'
+
+const MINUTE = 60_000
+const DAY = 1_440 * MINUTE
+const { PERIODIC, RELEASE, REMOVED, REPLACED } = PointKind
+const point = (kind: PointKind, timeMs: number, beforeRelease = 0): Retained => ({ kind, timeMs, beforeRelease, isSnapshot: false, volume: { id: 'db' } })
+
+test('after any pattern of changes, thinning keeps few points, and the data of each promised time', () => {
+  const burst = fc.record({ idleMs: fc.nat(2 * DAY), minutes: fc.integer({ min: 1, max: 1_600 }) })
+  const property = fc.property(fc.array(burst, { minLength: 1, maxLength: 3 }), (bursts) => {
+    const all: Retained[] = []
+    let kept: readonly Retained[] = []
+    let nowMs = DAY
+    for (const { idleMs, minutes } of bursts)
+      for (let minute = 0; minute < minutes; minute += 1) {
+        nowMs += MINUTE + (minute === 0 ? idleMs : 0)
+        all.push(point(PERIODIC, nowMs))
+        kept = [...kept, all.at(-1)!]
+        const expired = listExpired(kept, nowMs, () => true)
+        kept = kept.filter((each) => !expired.includes(each))
+        assert.ok(kept.length <= 68, `${kept.length} points`)
+      }
+    const asOf = (points: readonly Retained[], atMs: number) => points.findLast(({ timeMs }) => timeMs <= atMs)
+    for (const [span, step] of [[30, 1], [180, 10], [1_440, 60]] as const)
+      for (let atMs = nowMs - (nowMs % (step * MINUTE)); atMs >= nowMs - span * MINUTE; atMs -= step * MINUTE)
+        assert.equal(asOf(kept, atMs), asOf(all, atMs))
+  })
+  fc.assert(property, { numRuns: 20 })
+})
+
+test('three releases keep their copies, and after a week only the newest does', () => {
+  const points = [1, 2, 3, 4, 4].map((release, at) => point(RELEASE, at, release))
+  assert.deepEqual(listExpired(points, DAY, () => true), points.slice(0, 1))
+  assert.deepEqual(listExpired(points, 8 * DAY, () => true), points.slice(0, 3))
+  assert.deepEqual(listExpired(points, 8 * DAY, () => false), points)
+})
+
+test('a removed volume expires after seven days, and replaced data never', () => {
+  const points = [point(REMOVED, 0), point(REPLACED, 0)]
+  assert.deepEqual(listExpired(points, 7 * DAY, () => false), [])
+  assert.deepEqual(listExpired(points, 7 * DAY + 1, () => false), points.slice(0, 1))
+})
+
+test('points yield by their kind before their age, and replaced data does not', () => {
+  const points = [point(REPLACED, 0), point(REMOVED, 1), point(RELEASE, 2, 1), point(RELEASE, 3, 2), point(PERIODIC, 4)]
+  assert.deepEqual(rankForDeletion(points), { spare: [points[4], points[2]], last: [points[3], points[1]] })
+})
