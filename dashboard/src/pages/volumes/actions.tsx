@@ -1,12 +1,10 @@
-/** The dialogs that move, back up and restore a volume. */
+/** The dialogs that move and back up a volume, and test its backups. */
 import { useState } from 'preact/hooks'
 import type { BackupSubject } from '../../../../src/shared/api-types/backups.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { api } from '../../api.ts'
-import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
-import { useLive } from '../../data/live.ts'
-import { ActionDialog, compareNames, describeNode, Field, formatList, formatTime, nodeNameOf } from '../../ui/index.ts'
+import { ActionDialog, compareNames, describeNode, Field, formatList, nodeNameOf } from '../../ui/index.ts'
 import { formatBackupResult } from './safety.ts'
 
 interface Props {
@@ -88,62 +86,6 @@ export function TestDialog({ subject: { VolumeID, Name, Node } }: { readonly sub
         This restores the newest backup to a scratch volume, and starts its database there, without a network. The
         service and its data are not touched.
       </p>
-    </ActionDialog>
-  )
-}
-
-/** The parameter `target` is the id of the backup. By default, the newest one is restored. */
-export function RestoreDialog({ subject }: { readonly subject: BackupSubject }) {
-  const { VolumeID, Name, Node, Backups } = subject
-  const isRemoved = subject.State === 'removed'
-  const volumes = useLive('GET /swarm/volumes').data
-  // A removed volume is restored into the one that has taken its place.
-  const replaced = volumes?.find((each) => (isRemoved ? each.Name === Name : each.ID === VolumeID))
-  const owner = useNodes().data?.find((node) => node.ID === replaced?.NodeID)
-  const [target, setTarget] = useParam('target')
-  const [typed, setName] = useState('')
-  const As = typed.trim()
-  const { ID, Time = '' } = Backups.find((backup) => backup.ID === target) ?? Backups.at(-1) ?? {}
-  const run = async (): Promise<string> => {
-    const body = { Volumes: [VolumeID], At: Time, As }
-    const [restored] = await api.call('POST /backups/restore', { body })
-    // The restored volume has another id than the removed one.
-    if (isRemoved) navigate(href('volumes'))
-    const kept = restored?.KeptAs ? ` The replaced data is in the volume ${restored.KeptAs}.` : ''
-    return `${restored?.Name ?? Name} is restored.${kept}`
-  }
-  const command = ['essaim', 'backup', 'restore', '--at', Time, ...(As ? ['--as', As] : []), `${Name}@${Node}`]
-  const loses = [
-    isRemoved && `There is a volume ${Name} again, and this may replace its data.`,
-    `Its tasks restart, and no longer see what was written after ${formatTime(Time)}.`,
-    owner === undefined || owner.Status.State === 'ready'
-      ? 'The replaced data is kept in another volume.'
-      : `Switch ${nodeNameOf(owner)} off first: if it is only cut off, it still serves the old data.`,
-  ]
-    .filter(Boolean)
-    .join(' ')
-  return (
-    <ActionDialog
-      title={`Restore ${Name}`}
-      command={command}
-      confirm="Restore"
-      loses={!As && (!isRemoved || replaced !== undefined) && loses}
-      disabled={volumes === undefined}
-      run={run}
-    >
-      <Field label="Backup">
-        <select value={ID} onChange={({ currentTarget }) => setTarget(currentTarget.value)}>
-          {Backups.toReversed().map((backup) => (
-            <option value={backup.ID}>{formatTime(backup.Time)}</option>
-          ))}
-        </select>
-      </Field>
-      <Field
-        label="Into a new volume (optional)"
-        hint={isRemoved ? `Without a name, it is called ${Name} again.` : `With a name here, ${Name} stays as it is.`}
-      >
-        <input value={typed} onInput={({ currentTarget }) => setName(currentTarget.value)} />
-      </Field>
     </ActionDialog>
   )
 }

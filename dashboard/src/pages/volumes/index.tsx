@@ -1,5 +1,5 @@
 /** The volumes. The page answers: is my data safe? */
-import type { BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import type { PageProps } from '../../app/pages.ts'
@@ -22,7 +22,7 @@ import {
 } from '../../ui/index.ts'
 import { CopiesCell } from './copies.tsx'
 import { describeVolume, formatLastBackup, formatSafety } from './safety.ts'
-import { RemovedVolumePage, Users, VolumePage } from './volume.tsx'
+import { RemovedVolumePage, Users, VolumePage, type RemovedVolume } from './volume.tsx'
 
 /** No event tells how far a move has come. */
 const EVERY_MS = 2_000
@@ -34,10 +34,10 @@ export function VolumesPage({ name }: PageProps) {
   const backups = useLive(useMay('deployer') ? 'GET /backups' : undefined).data
   const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
   const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
-  const removed = backups?.Items.filter(({ State: state, Backups }) => state === 'removed' && Backups.length > 0) ?? []
+  const removed = useRemoved(backups)
   const gone = removed.find(({ VolumeID }) => VolumeID === name)
   if (name !== '' && matches[0] && matches.length === 1) return <VolumePage volume={matches[0]} backups={backups} />
-  if (name !== '' && gone) return <RemovedVolumePage subject={gone} />
+  if (name !== '' && gone) return <RemovedVolumePage volume={gone} />
   const rows = matches.toSorted((a, b) => compareNames(`${a.Name}@${a.Node}`, `${b.Name}@${b.Node}`))
   const empty = (
     <Empty title={name === '' ? 'No volumes yet' : `There is no volume ${name}`}>
@@ -53,12 +53,20 @@ export function VolumesPage({ name }: PageProps) {
         )}
       </Loaded>
       {removed.length > 0 && (
-        <Section title="Removed volumes" summary="You can restore them from their backups.">
+        <Section title="Removed volumes" summary="You can restore them for seven days, and later from their backups.">
           <Table label="Removed volumes" columns={REMOVED_COLUMNS} rows={removed} rowKey={({ VolumeID }) => VolumeID} />
         </Section>
       )}
     </Page>
   )
+}
+
+function useRemoved(backups: BackupStatus | undefined): readonly RemovedVolume[] {
+  const kept = useLive(useMay('deployer') ? 'GET /volume-history' : undefined, { on: ['volume'] }).data?.Entries ?? []
+  const backedUp = (backups?.Items ?? [])
+    .filter(({ State: state, VolumeID }) => state === 'removed' && kept.every((entry) => entry.VolumeID !== VolumeID))
+    .flatMap(({ VolumeID, Name, Node, Backups }) => Backups.slice(-1).map(({ Time }) => ({ VolumeID, Name, Node, Time })))
+  return [...kept, ...backedUp]
 }
 
 const NONE = <span class="muted">none</span>
@@ -90,8 +98,8 @@ const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[]
   },
 ]
 
-const REMOVED_COLUMNS: readonly Column<BackupSubject>[] = [
+const REMOVED_COLUMNS: readonly Column<RemovedVolume>[] = [
   { title: 'Volume', cell: ({ VolumeID, Name }) => <a href={href('volumes', VolumeID)}>{Name}</a> },
   { title: 'Was on', cell: ({ Node }) => Node },
-  { title: 'Last backup', cell: ({ Backups }) => <Ago at={Backups.at(-1)?.Time ?? 0} /> },
+  { title: 'Newest data', cell: ({ Time }) => <Ago at={Time} /> },
 ]

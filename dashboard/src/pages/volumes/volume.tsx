@@ -1,5 +1,6 @@
 /** The page of one volume. */
-import type { BackupEntry, BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
+import type { VolumeHistoryEntry } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { ownerOf } from '../../../../src/shared/base/stack-labels.ts'
 import { href, useParam } from '../../app/router.ts'
@@ -12,16 +13,14 @@ import {
   Facts,
   formatBytes,
   formatSentence,
-  formatTime,
   Notice,
   Page,
   Problems,
   Section,
-  Table,
-  type Column,
 } from '../../ui/index.ts'
-import { BackupDialog, CancelDialog, MoveDialog, RestoreDialog, TestDialog } from './actions.tsx'
+import { BackupDialog, CancelDialog, MoveDialog, TestDialog } from './actions.tsx'
 import { Copies } from './copies.tsx'
+import { History } from './history.tsx'
 import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
 
 const PARENTS = [['Volumes', href('volumes')]] as const
@@ -63,7 +62,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
       stack={ownerOf(volume.Labels)}
       parents={PARENTS}
       summary={formatRisk(volume)}
-      actions={<Actions volume={volume} subject={subject} />}
+      actions={<Actions volume={volume} />}
     >
       <Problems problems={problems} />
       {volume.Status !== '' && (problems.length === 0 || volume.Operation) && (
@@ -73,12 +72,13 @@ export function VolumePage({ volume, backups }: VolumeProps) {
       )}
       <Facts facts={facts} />
       {volume.Replication && <Copies volume={volume} />}
+      {mayRestore && <History volumeId={volume.ID} />}
       {backups && mayRestore && <Backups subject={subject} isEnabled={backups.Enabled} />}
     </Page>
   )
 }
 
-function Actions({ volume, subject }: { readonly volume: SwarmVolume; readonly subject: BackupSubject | undefined }) {
+function Actions({ volume }: { readonly volume: SwarmVolume }) {
   const [action] = useParam('action')
   if (!useMay('deployer')) return null
   return (
@@ -92,45 +92,23 @@ function Actions({ volume, subject }: { readonly volume: SwarmVolume; readonly s
       {action === 'move' && <MoveDialog volume={volume} />}
       {action === 'cancel' && <CancelDialog volume={volume} />}
       {action === 'backup' && <BackupDialog volume={volume} />}
-      {subject && <Restore subject={subject} />}
     </>
   )
 }
 
-function Restore({ subject }: { readonly subject: BackupSubject }) {
-  const [action] = useParam('action')
-  return action === 'restore' && subject.Backups.length > 0 ? <RestoreDialog subject={subject} /> : null
+/** A volume that no longer exists, and that its node or a backup still has. */
+export interface RemovedVolume extends Pick<VolumeHistoryEntry, 'VolumeID' | 'Name' | 'Node'> {
+  /** That of its newest data. */
+  readonly Time: string
 }
 
-/** Shows a volume of which only backups are left. */
-export function RemovedVolumePage({ subject }: { readonly subject: BackupSubject }) {
+export function RemovedVolumePage({ volume }: { readonly volume: RemovedVolume }) {
   return (
-    <Page title={subject.Name} parents={PARENTS} summary="This volume was removed. You can restore it from a backup.">
-      <Backups subject={subject} isEnabled />
-      <Restore subject={subject} />
+    <Page title={volume.Name} parents={PARENTS} summary="This volume was removed. You can still restore it.">
+      <History volumeId={volume.VolumeID} />
     </Page>
   )
 }
-
-const BACKUP_COLUMNS: readonly Column<BackupEntry>[] = [
-  { title: 'Made', cell: ({ Time }) => <Ago at={Time} /> },
-  { title: 'Time', wideOnly: true, cell: ({ Time }) => <span class="muted number">{formatTime(Time)}</span> },
-  {
-    title: 'Content',
-    wideOnly: true,
-    cell: ({ Content }) => (Content === 'dump' ? 'A dump of the database' : 'All files'),
-  },
-  { title: 'Size', number: true, cell: ({ Size }) => formatBytes(Size) },
-  {
-    title: '',
-    number: true,
-    cell: ({ ID }) => (
-      <ActionButton action="restore" target={ID} role="deployer" class="small">
-        Restore
-      </ActionButton>
-    ),
-  },
-]
 
 const JOBS = { save: 'A backup', prune: 'A clean-up', verify: 'A verification', test: 'A test', restore: 'A restore' }
 const TESTS: Readonly<Record<string, string>> = {
@@ -182,7 +160,7 @@ function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | und
     </Empty>
   )
   const [action] = useParam('action')
-  const canTest = subject !== undefined && subject.State !== 'removed' && entries.length > 0
+  const canTest = subject !== undefined && entries.length > 0
   const actions = canTest && (
     <ActionButton action="test" role="admin">
       Test a restore
@@ -191,13 +169,7 @@ function Backups({ subject, isEnabled }: { readonly subject: BackupSubject | und
   return (
     <Section title="Backups" summary={subject && <BackupSummary subject={subject} />} actions={actions}>
       {canTest && action === 'test' && <TestDialog subject={subject} />}
-      <Table
-        label="Backups"
-        columns={BACKUP_COLUMNS}
-        rows={entries.toReversed()}
-        rowKey={({ ID }) => ID}
-        empty={empty}
-      />
+      {entries.length === 0 && empty}
     </Section>
   )
 }
