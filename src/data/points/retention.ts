@@ -94,8 +94,6 @@ export interface SpaceLimit {
 export const SHORT: SpaceLimit = { share: 0.11, bytes: 11e9, inodes: 1.1e6 }
 /** The last points may yield. The builds of releases, moves and backups stop before it. */
 export const CRITICAL: SpaceLimit = { share: 0.04, bytes: 512e6, inodes: 10_000 }
-/** Nothing can be written. */
-export const FULL: SpaceLimit = { share: 0.01, bytes: 4e6, inodes: 100 }
 
 /** Returns how many bytes can be written before the limit; negative beyond it. */
 export function computeRoom(

@@ -4,20 +4,20 @@ import { PointKind } from '../../../proto/gen/objects.ts'
 import { usedSpace } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
-import { resourceExhausted } from '../../shared/base/errors.ts'
+import { ignoreErrno, resourceExhausted } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents, Space } from './contract.ts'
-import { computeRoom, CRITICAL, FULL, rankForDeletion, SHORT } from './retention.ts'
+import { computeRoom, CRITICAL, rankForDeletion, SHORT } from './retention.ts'
 import type { PointStore, StoredPoint } from './store.ts'
 
 /** Local volumes and their copies are on the disk, replicated volumes and their snapshots in the pool. */
 export type Place = 'disk' | 'pool'
 export const placeOf = (driver: string | undefined): Place => (driver === REPLICATED ? 'pool' : 'disk')
 
-/** A pull or a build that fills the disk fails, and frees its space within this time. */
-const FULL_FOR_MS = 60_000
+/** While space is short, the volumes are measured this often. That reads all their folders. */
+const BASELINE_PERIOD_MS = 5 * 60_000
 /** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
 const POOL_BUDGET = { bytes: 2e9, factor: 4 }
 /** Younger points are exempt, because the sizes of volumes may be this old. */
@@ -32,20 +32,20 @@ interface Loss {
   readonly what: string
 }
 
-/** What is known about a place since it last had room. */
-interface Pressure {
-  /** The size of the live volumes at that time, by data id. */
-  readonly sizes: ReadonlyMap<string, number>
-  rounds: number
+/** An earlier state of a place, which shows who has used its space since. */
+interface Baseline {
+  readonly freeBytes: number
+  /** The size of all its volumes. */
+  readonly liveBytes: number
   /** Monotonic. */
-  fullSinceMs: number
+  readonly validUntilMs: number
 }
 
 export class PointSpace {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #deletions = new SerialQueue()
-  readonly #pressures = new Map<Place, Pressure>()
+  readonly #baselines = new Map<Place, Baseline>()
   #losses: readonly Loss[]
 
   constructor(components: PointComponents, store: PointStore) {
@@ -56,7 +56,10 @@ export class PointSpace {
 
   /** Call this every few seconds. */
   async enforce(signal: AbortSignal): Promise<void> {
-    if (this.#store.list().length === 0) return
+    if (this.#store.list().length === 0) {
+      this.#baselines.clear()
+      return
+    }
     await this.#limitPool()
     // The pool may be a folder of the disk, so the spare points of both go first.
     for (const place of ['pool', 'disk'] as const) await this.makeRoom(place, 0)
@@ -139,37 +142,41 @@ export class PointSpace {
     if (oldest) await this.#delete(oldest)
   }
 
-  /** Deletes one of the last points if volumes have grown by more than is left, or if the place stays completely full. */
+  /** Lets the last points yield if more space was used up than is left, and most of it by volumes. */
   async #yieldToLiveData(place: Place, signal: AbortSignal): Promise<void> {
-    const { clock, assigned } = this.#components
-    const space = await this.#measure(place)
-    const pressure = this.#pressures.get(place)
-    if (pressure === undefined || computeRoom(space, CRITICAL) >= 0) {
-      const sizes = new Map(assigned().map(({ secretHash, sizeBytes }) => [secretHash, sizeBytes]))
-      // Before the assignments have come, all data would count as growth.
-      if (sizes.size > 0 || this.#components.disk.live().length === 0)
-        this.#pressures.set(place, { sizes, rounds: 0, fullSinceMs: Infinity })
+    if (this.#rank(place).last.length === 0) {
+      this.#baselines.delete(place)
       return
     }
-    const nowMs = clock.monotonicMs()
-    pressure.rounds += 1
-    pressure.fullSinceMs = computeRoom(space, FULL) < 0 ? Math.min(pressure.fullSinceMs, nowMs) : Infinity
-    const [point] = this.#rank(place).last
-    // The first round may see a pull that is about to fail.
-    if (point === undefined || pressure.rounds === 1) return
-    const staysFull = nowMs - pressure.fullSinceMs >= FULL_FOR_MS
-    if (!staysFull && (await this.#measureGrowth(place, pressure, signal)) <= space.freeBytes) return
+    const space = await this.#measure(place)
+    const before = this.#baselines.get(place)
+    if (before === undefined || computeRoom(space, CRITICAL) >= 0 || space.freeBytes > before.freeBytes) {
+      const isValid = before !== undefined && this.#components.clock.monotonicMs() < before.validUntilMs
+      // After a clean-up, an old baseline would hide the next growth.
+      if (!isValid || space.freeBytes > 2 * before.freeBytes) await this.#takeBaseline(place, space, signal)
+      return
+    }
+    const usedBytes = before.freeBytes - space.freeBytes
+    if (usedBytes <= space.freeBytes) return
+    const { liveBytes } = await this.#takeBaseline(place, space, signal)
+    if (liveBytes - before.liveBytes < usedBytes / 2) return
     await this.#components.freeCaches()
-    if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(point)))
-      await this.#noteLoss(point)
+    for (const each of this.#rank(place).last)
+      if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(each))) await this.#noteLoss(each)
   }
 
-  async #measureGrowth(place: Place, { sizes }: Pressure, signal: AbortSignal): Promise<number> {
-    let bytes = 0
-    for (const { driver, isMounted, path, dataId } of this.#components.disk.live())
-      if (isMounted && placeOf(driver.name) === place)
-        bytes += (await usedSpace(path, signal)) - (sizes.get(dataId) ?? 0)
-    return bytes
+  /** With plenty of space, the sizes that the node has reported are exact enough. An unknown one proves no growth. */
+  async #takeBaseline(place: Place, space: Space, signal: AbortSignal): Promise<Baseline> {
+    const { clock, disk, assigned } = this.#components
+    const isShort = computeRoom(space, SHORT) < 0
+    const reported = new Map(assigned().map(({ secretHash, sizeBytes }) => [secretHash, sizeBytes]))
+    const sizes: number[] = []
+    for (const { driver, path, dataId } of disk.live())
+      if (placeOf(driver.name) === place) sizes.push(isShort ? await usedSpace(path, signal) : (reported.get(dataId) ?? Infinity))
+    const validUntilMs = clock.monotonicMs() + (isShort ? BASELINE_PERIOD_MS : 0)
+    const baseline = { freeBytes: space.freeBytes, liveBytes: sum(sizes), validUntilMs }
+    this.#baselines.set(place, baseline)
+    return baseline
   }
 
   async #noteLoss({ kind, volume, beforeRelease }: StoredPoint): Promise<void> {
@@ -179,7 +186,8 @@ export class PointSpace {
         ? `the removed volume ${volume.name}`
         : `the restore point of ${volume.name} from before release ${beforeRelease}`
     this.#losses = [...this.#losses, { atMs: clock.wallMs(), what }].slice(-LOSSES_KEPT)
-    await writeDurably(lossFile, JSON.stringify(this.#losses))
+    // The disk may still be full. The next point must yield all the same.
+    await writeDurably(lossFile, JSON.stringify(this.#losses)).catch(ignoreErrno('ENOSPC'))
   }
 
   #rank(place: Place): Record<'spare' | 'last', readonly StoredPoint[]> {

@@ -186,7 +186,6 @@ test('caches yield first, then older points; the last ones only to live data, an
   assign('db', { pointOrder: undefined })
   await remove('gone')
   await volumes.cluster.retire('old', 'old.replaced')
-  await volumes.mount('db', 'container')
   const stages = [
     [join(dataRoot, 'cache'), ['r1', 'r2', 'removed', 'replaced']],
     [join(dataRoot, 'image'), ['r2', 'removed', 'replaced']],
@@ -197,6 +196,11 @@ test('caches yield first, then older points; the last ones only to live data, an
     await enforce()
     assert.deepEqual(listIds(), left)
   }
+  writeFileSync(fileOf('db', 'row'), 'a small change')
+  fill(join(dataRoot, 'build'), 0)
+  await enforce()
+  rmSync(join(dataRoot, 'build'))
+  await enforce()
   assert.equal(await points.space.yieldOne(), false)
   assert.deepEqual(points.space.listLosses(), [])
   for (const [at, left] of [['removed', 'replaced'], ['replaced'], ['replaced']].entries()) {
