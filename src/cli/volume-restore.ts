@@ -8,8 +8,14 @@ import { confirmed } from './confirm.ts'
 
 export const RESTORE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
-  { flags: '--node <node>', help: 'Node that gets a backup (default: the node of the volume, or another one if that is down)' },
-  { flags: '--stack <name>', help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)' },
+  {
+    flags: '--node <node>',
+    help: 'Node that gets a backup (default: the node of the volume, or another one if that is down)',
+  },
+  {
+    flags: '--stack <name>',
+    help: 'With --as: Stack that owns the new volume (default: the one that its name begins with)',
+  },
   { flags: '-y, --yes', help: 'Do not ask before data is replaced' },
 ]
 
@@ -46,11 +52,15 @@ async function askAbout(cli: Cli, wanted: HistoryRestoreRequest): Promise<Histor
   const plan = await cli.client().call('POST /volume-history/restore', { body: { ...wanted, DryRun: true } })
   for (const volume of plan) {
     const { Time, Source, Warning } = volume
-    cli.stdout.write(`${titleOf(volume)} returns to ${inSeconds(Time)}, ${formatAge(Time, cli.now())} (${describeEntry(Source)}).\n`)
+    cli.stdout.write(
+      `${titleOf(volume)} returns to ${inSeconds(Time)}, ${formatAge(Time, cli.now())} (${describeEntry(Source)}).\n`,
+    )
     if (Warning) cli.stdout.write(`WARNING: ${Warning}\n`)
   }
   if (plan.some(({ KeptAs }) => KeptAs !== ''))
-    cli.stdout.write('The tasks that use it restart without the later changes. The current data is kept, so you can undo this.\n')
+    cli.stdout.write(
+      'The tasks that use it restart without the later changes. The current data is kept, so you can undo this.\n',
+    )
   if (!(await confirmed(cli, 'Restore?'))) return undefined
   return { ...wanted, At: undefined, Points: plan.map(({ Source }) => Source.ID) }
 }

@@ -63,7 +63,8 @@ async function inServer(driver: Driver, script: string): Promise<string> {
   return await essaim(host, 'exec', '--env=PGHOST=127.0.0.1', '--env=PGUSER=postgres', container, 'sh', '-ec', script)
 }
 
-const untilAnswering = (driver: Driver) => eventually('the server', () => inServer(driver, 'psql -c "select 1"'), LONG_MS)
+const untilAnswering = (driver: Driver) =>
+  eventually('the server', () => inServer(driver, 'psql -c "select 1"'), LONG_MS)
 
 async function measureSeconds(work: () => Promise<unknown>): Promise<number> {
   const startMs = performance.now()
@@ -72,7 +73,10 @@ async function measureSeconds(work: () => Promise<unknown>): Promise<number> {
 }
 
 /** Measures with and without points in turn. A deployment sets the label first. */
-async function alternate(driver: Driver, measure: (points: Points) => Promise<number>): Promise<Record<Points, number[]>> {
+async function alternate(
+  driver: Driver,
+  measure: (points: Points) => Promise<number>,
+): Promise<Record<Points, number[]>> {
   const results: Record<Points, number[]> = { required: [], off: [] }
   for (let round = 0; round < Number(values.rounds); round += 1)
     for (const points of ['off', 'required'] as const) {
@@ -103,7 +107,13 @@ async function measurePgbench(): Promise<Row> {
     const output = await inServer('replicated', `pgbench --client=4 --time=${values.seconds}`)
     return Number(/^tps = ([\d.]+)/m.exec(output)?.[1])
   })
-  return row('pgbench with a point every minute, against none', median(required), 'tps', median(off), ratioOf(required, off))
+  return row(
+    'pgbench with a point every minute, against none',
+    median(required),
+    'tps',
+    median(off),
+    ratioOf(required, off),
+  )
 }
 
 const rows: Row[] = []

@@ -328,7 +328,8 @@ test('an admin backs up a volume, and restores it', async () => {
   await eventually('the page to list all backups', async () => {
     const { Backups } = await backupsOf(m2, 'shop_data')
     return (
-      (await page.locator('tbody time').first().getAttribute('datetime')) === new Date(Backups.at(-1)!.Time).toJSON()
+      (await page.locator('tbody tr:has(button) time').first().getAttribute('datetime')) ===
+      new Date(Backups.at(-1)!.Time).toJSON()
     )
   })
   await click(page, 'button', 'Restore')

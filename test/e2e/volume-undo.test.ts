@@ -13,7 +13,8 @@ import { TestUsers } from '../kit/users.ts'
 import { runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const GUIDE = join(ROOT, 'docs/guides/undo.md')
-const commands = (heading: string): readonly string[] => commandsOf(GUIDE).get(heading) ?? assert.fail(`no commands in "${heading}"`)
+const commands = (heading: string): readonly string[] =>
+  commandsOf(GUIDE).get(heading) ?? assert.fail(`no commands in "${heading}"`)
 const OF_SHOP = 'com.docker.stack.namespace=shop'
 const CREATE_WEB = `docker service create --detach --name shop_web --label ${OF_SHOP} --stop-signal KILL --mount src=shop_uploads,dst=/uploads,volume-label=${OF_SHOP} postgres:15 sleep 9999`
 
@@ -33,12 +34,16 @@ async function inTask(service: string, ...command: readonly string[]): Promise<s
 const sql = (text: string, service = 'shop_db'): Promise<string> =>
   eventually(`${service} to answer`, () => inTask(service, 'psql', '-h', '127.0.0.1', '-U', 'postgres', '-Atc', text))
 const readOrders = (): Promise<string> => sql("select string_agg(id::text, ',' order by id) from orders")
-const historyOf = async (volume: string) => ((await m1.api('GET', `/volume-history?volume=${volume}`)).body as VolumeHistory).Entries
-const untilGone = (name: string) => eventually(`${name} to be gone`, async () => (await volumesNamed(m1, name)).length === 0)
+const historyOf = async (volume: string) =>
+  ((await m1.api('GET', `/volume-history?volume=${volume}`)).body as VolumeHistory).Entries
+const untilGone = (name: string) =>
+  eventually(`${name} to be gone`, async () => (await volumesNamed(m1, name)).length === 0)
 
 async function removeWeb(): Promise<void> {
   await m1.docker('service', 'rm', 'shop_web')
-  await eventually('the prune', async () => (await w1.docker('volume', 'prune', '-f', '--filter', 'all=true')).includes('shop_uploads'))
+  await eventually('the prune', async () =>
+    (await w1.docker('volume', 'prune', '-f', '--filter', 'all=true')).includes('shop_uploads'),
+  )
   await untilGone('shop_uploads')
 }
 
@@ -53,7 +58,12 @@ before(async () => {
   await shell.run(`docker node update --availability pause m1; docker stack deploy -c compose.yaml shop; ${CREATE_WEB}`)
   await sql('create table orders as select generate_series(1, 3) as id')
   filledAtMs = Date.now()
-  await inTask('shop_web', 'sh', '-c', 'mkdir /uploads/a; echo photo > /uploads/a/1; ln -s a/1 /uploads/link; chown -R 33 /uploads')
+  await inTask(
+    'shop_web',
+    'sh',
+    '-c',
+    'mkdir /uploads/a; echo photo > /uploads/a/1; ln -s a/1 /uploads/link; chown -R 33 /uploads',
+  )
   await shell.run('essaim api enable')
   await users.add('anna', '--role deployer --stack shop')
   await users.add('mallory', '--role deployer --stack blog')
@@ -66,9 +76,15 @@ after(async () => {
 })
 
 test("no Docker client removes a service's volume at 0 replicas, but essaim volume rm --force does", async () => {
-  assert.match((await shell.try('essaim volume rm --force shop_uploads')).stderr, /in use by service shop_web.*scale it to 0/)
+  assert.match(
+    (await shell.try('essaim volume rm --force shop_uploads')).stderr,
+    /in use by service shop_web.*scale it to 0/,
+  )
   await m1.docker('service', 'scale', '--detach', 'shop_web=0')
-  await eventually('the container to be gone', async () => (await w1.docker('ps', '-aq', '--filter', 'name=shop_web')) === '')
+  await eventually(
+    'the container to be gone',
+    async () => (await w1.docker('ps', '-aq', '--filter', 'name=shop_web')) === '',
+  )
   const { status, body } = await w1.api('DELETE', '/volumes/shop_uploads?force=1')
   assert.equal(status, 409)
   assert.match(JSON.stringify(body), /essaim volume rm --force shop_uploads/)
@@ -80,11 +96,20 @@ test("no Docker client removes a service's volume at 0 replicas, but essaim volu
 test('only a deployer of its stack sees a removed volume, and restores it in the place of the new one', async () => {
   assert.doesNotMatch(await users.run('mallory', 'essaim volume history'), /shop/)
   const point = (await historyOf('shop_uploads'))[0]!.ID
-  await assert.rejects(users.run('mallory', `essaim volume restore --point ${point} --as blog_loot shop_uploads`), /has no restore point/)
+  await assert.rejects(
+    users.run('mallory', `essaim volume restore --point ${point} --as blog_loot shop_uploads`),
+    /has no restore point/,
+  )
   await assert.rejects(users.run('anna', 'essaim volume restore --as blog_uploads shop_uploads'), /another stack/)
   await users.run('anna', 'essaim volume restore shop_uploads')
-  assert.equal(await inTask('shop_web', 'sh', '-c', 'cat /uploads/link; stat -c %u /uploads /uploads/a'), 'photo\n33\n33')
-  assert.deepEqual((await historyOf('shop_uploads')).map(({ Kind }) => Kind), ['replaced'])
+  assert.equal(
+    await inTask('shop_web', 'sh', '-c', 'cat /uploads/link; stat -c %u /uploads /uploads/a'),
+    'photo\n33\n33',
+  )
+  assert.deepEqual(
+    (await historyOf('shop_uploads')).map(({ Kind }) => Kind),
+    ['replaced'],
+  )
 })
 
 test('a failed restore into a new volume names its reason, and leaves no volume', async () => {
@@ -107,11 +132,15 @@ test('a pruned volume comes back, until it is purged', async () => {
   await removeWeb()
   await shell.run(commands('Delete data for good').join('\n'))
   assert.match((await shell.try('essaim volume restore shop_uploads')).stderr, /has nothing to restore/)
-  await eventually('the records to be gone', async () => readdirSync(join(w1.dataRoot, 'volumes/@removed')).length === 0)
+  await eventually(
+    'the records to be gone',
+    async () => readdirSync(join(w1.dataRoot, 'volumes/@removed')).length === 0,
+  )
 })
 
 test('a second server shows the rows from before a DELETE, while the first keeps running', async () => {
-  const hasPoint = async (): Promise<boolean> => (await historyOf('shop_db')).some(({ Time }) => Date.parse(Time) > filledAtMs + 2_000)
+  const hasPoint = async (): Promise<boolean> =>
+    (await historyOf('shop_db')).some(({ Time }) => Date.parse(Time) > filledAtMs + 2_000)
   await eventually('the point of the next minute', hasPoint, 90_000)
   beforeMistake = new Date().toISOString()
   await sql('delete from orders; insert into orders values (4)')
@@ -123,13 +152,22 @@ test('a second server shows the rows from before a DELETE, while the first keeps
 })
 
 test('a restore brings deleted rows back, and its undo asks at a terminal', async () => {
-  const { stdout, stderr } = await shell.try(commands('You have deleted rows or files').join('\n').replace('10m', beforeMistake))
+  const { stdout, stderr } = await shell.try(
+    commands('You have deleted rows or files').join('\n').replace('10m', beforeMistake),
+  )
   assert.match(stdout, /ago +restore point .*shop_db on w1: restored as of/s, stderr)
   assert.equal(await readOrders(), '1,2,3')
   const undo = /To undo this: (.*)/.exec(stderr)![1]!
   assert.deepEqual([undo.replace(/\d{8}T\d{6}/, '20270131T031500')], commands('You have restored the wrong data'))
-  for (const [answer, status, orders] of [['n', 1, '1,2,3'], ['y', 0, '4']] as const) {
-    using terminal = Terminal.run(join(PRODUCT, 'bin/essaim'), ['-H', `unix://${m1.socket}`, ...undo.split(' ').slice(1)])
+  for (const [answer, status, orders] of [
+    ['n', 1, '1,2,3'],
+    ['y', 0, '4'],
+  ] as const) {
+    using terminal = Terminal.run(join(PRODUCT, 'bin/essaim'), [
+      '-H',
+      `unix://${m1.socket}`,
+      ...undo.split(' ').slice(1),
+    ])
     await terminal.until(/shop_db on w1 returns to \S+, .* ago \(replaced data\).*Restore\? \[y\/N\]/s)
     terminal.type(`${answer}\n`)
     assert.equal(await terminal.ended, status, terminal.shown)

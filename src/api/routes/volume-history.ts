@@ -1,6 +1,11 @@
 /** The routes `/volume-history`, which Docker does not have. */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import type { HistoryRestoreRequest, RestoredEntry, VolumeHistory, VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import type {
+  HistoryRestoreRequest,
+  RestoredEntry,
+  VolumeHistory,
+  VolumeHistoryEntry,
+} from '../../shared/api-types/volume-history.ts'
 import { ownRoute, type Caller } from '../own-route.ts'
 import type { ApiRoute } from '../route.ts'
 import { deployerOf, parseTime } from './backups.ts'
@@ -14,7 +19,10 @@ interface Call {
 export interface VolumeHistoryDeps {
   read(reference: string, call: Call): Promise<VolumeHistory>
   restore(request: HistoryRestoreRequest & { readonly atMs: number }, call: Call): Promise<readonly RestoredEntry[]>
-  purge(reference: string, options: { readonly local: boolean; readonly signal: AbortSignal }): Promise<readonly VolumeHistoryEntry[]>
+  purge(
+    reference: string,
+    options: { readonly local: boolean; readonly signal: AbortSignal },
+  ): Promise<readonly VolumeHistoryEntry[]>
   nowMs(): number
 }
 

@@ -26,7 +26,8 @@ export const history: CommandSpec = {
       Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size, 3))],
     }
     const columns = `{{.ID}}\t{{.Time}}\t{{.Age}}\t${volume === '' ? '{{.Name}}' : '{{.Kind}}'}\t{{.Release}}\t{{.Node}}\t{{.Size}}`
-    for (const node of SilentNodes) cli.stderr.write(`WARNING: node ${node} does not answer, so its restore points are not listed\n`)
+    for (const node of SilentNodes)
+      cli.stderr.write(`WARNING: node ${node} does not answer, so its restore points are not listed\n`)
     return printListing(cli, options, Entries, { fields, columns, quiet: ({ ID }) => ID })
   },
 }
@@ -37,10 +38,15 @@ export const restore: CommandSpec = {
   help: 'Restore volumes from restore points or backups, or bring removed ones back (Essaim only)',
   options: [
     { flags: '--at <time>', help: 'Use the newest data up to this time (2027-01-31T03:00:00Z, or 10m for "ago")' },
-    { flags: '--point <id>', list: true, help: 'Use this entry of "essaim volume history"; one for each volume, or one for all' },
+    {
+      flags: '--point <id>',
+      list: true,
+      help: 'Use this entry of "essaim volume history"; one for each volume, or one for all',
+    },
     ...RESTORE_OPTIONS,
   ],
-  run: (cli, volumes, options) => restoreVolumes(cli, { Volumes: volumes, Points: options['point'] as string[] | undefined }, options),
+  run: (cli, volumes, options) =>
+    restoreVolumes(cli, { Volumes: volumes, Points: options['point'] as string[] | undefined }, options),
 }
 
 export const PURGE: OptionSpec = {

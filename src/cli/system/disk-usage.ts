@@ -35,7 +35,10 @@ export function renderTotals(usage: DiskUsageReply, format: string | undefined):
   })
 }
 
-export function renderDetails({ Images, Containers, Volumes, BuildCache, RestorePoints }: DiskUsageReply, nowMs: number): string {
+export function renderDetails(
+  { Images, Containers, Volumes, BuildCache, RestorePoints }: DiskUsageReply,
+  nowMs: number,
+): string {
   const ago = (seconds: number): string => `${humanDuration(nowMs / 1000 - seconds)} ago`
   return [
     'Images space usage:\n\n',

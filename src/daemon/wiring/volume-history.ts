@@ -22,7 +22,9 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
   peers.onCall('points.list', async ({ names }) =>
     points.store
       .listRestorable()
-      .filter(({ kind, volume }) => kind === PointKind.REMOVED || names.includes(volume.name) || names.includes(volume.id))
+      .filter(
+        ({ kind, volume }) => kind === PointKind.REMOVED || names.includes(volume.name) || names.includes(volume.id),
+      )
       .slice(-MAX_POINTS)
       .map(encodePoint),
   )

@@ -27,7 +27,11 @@ type Waiting = Pick<RestoreComponents, 'clock' | 'control'>
  *
  * @throws failed-precondition `restore-failed`; the leader's refusal
  */
-export async function restoreVolumes(components: Waiting, request: StartRestoreRequest, signal: AbortSignal): Promise<readonly RestoredVolume[]> {
+export async function restoreVolumes(
+  components: Waiting,
+  request: StartRestoreRequest,
+  signal: AbortSignal,
+): Promise<readonly RestoredVolume[]> {
   const started = await components.control.startRestore(request, signal)
   if (!request.dryRun) await awaitRestore(components, started, signal)
   return started.volumes.map(({ name, hostname, timeMs, keptAs, stack, warning, undoPoint }) => ({
@@ -42,7 +46,11 @@ export async function restoreVolumes(components: Waiting, request: StartRestoreR
   }))
 }
 
-async function awaitRestore(components: Waiting, { operationId, volumes }: StartedRestore, signal: AbortSignal): Promise<void> {
+async function awaitRestore(
+  components: Waiting,
+  { operationId, volumes }: StartedRestore,
+  signal: AbortSignal,
+): Promise<void> {
   const { control } = components
   const until = (volumeId: string, isDone: (volume: Volume) => boolean) =>
     awaitVolume(components, volumeId, isDone, signal)

@@ -50,7 +50,9 @@ export function narrow(catalog: Catalog, reference: string): Catalog {
     if (existing.has(earlier.id)) return namesakes.some(({ id }) => id === earlier.id)
     return isMeant(reference, earlier) || namesakes.some((volume) => !areReplicas(volume, earlier))
   }
-  const silent = catalog.silent.filter(({ nodeId }) => volumes.length === 0 || volumes.some((each) => hasOwned(nodeId, each)))
+  const silent = catalog.silent.filter(
+    ({ nodeId }) => volumes.length === 0 || volumes.some((each) => hasOwned(nodeId, each)),
+  )
   return { volumes, items: catalog.items.filter(belongs), silent }
 }
 
@@ -80,7 +82,11 @@ export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wi
     throw needsChoice(`volume ${reference} was removed, and has had other data since`, reference, removed)
   // Any node can list a point. A restore would bring the volume's tasks and their secrets there.
   if (volume !== undefined && newest.point !== undefined && !hasOwned(newest.point.nodeId, volume))
-    throw needsChoice(`volume ${reference} would move from ${volume.hostname} to ${newest.entry.Node}`, reference, newest)
+    throw needsChoice(
+      `volume ${reference} would move from ${volume.hostname} to ${newest.entry.Node}`,
+      reference,
+      newest,
+    )
   return newest
 }
 
@@ -88,8 +94,15 @@ function findById({ items, silent }: Catalog, reference: string, id: string): Hi
   const [item, ...others] = items.filter(({ entry }) => entry.ID === id)
   if (item === undefined && silent[0] !== undefined) throw incomplete(reference, silent[0])
   if (item === undefined)
-    throw notFound('no-restore-point', `volume ${reference} has no restore point or backup ${id}; ${seeHistory(reference)}`)
-  if (others.length > 0) throw ambiguous(reference, [item, ...others].map(({ volume }) => volume))
+    throw notFound(
+      'no-restore-point',
+      `volume ${reference} has no restore point or backup ${id}; ${seeHistory(reference)}`,
+    )
+  if (others.length > 0)
+    throw ambiguous(
+      reference,
+      [item, ...others].map(({ volume }) => volume),
+    )
   return item
 }
 
@@ -107,7 +120,10 @@ function ambiguous(reference: string, volumes: readonly Volume[]): Error {
 
 function incomplete(reference: string, { hostname }: NodeName): Error {
   const cure = `start that node, or use a backup: essaim backup restore ${reference}`
-  return unavailable('history-incomplete', `node ${hostname} may have restore points of ${reference}, but does not answer; ${cure}`)
+  return unavailable(
+    'history-incomplete',
+    `node ${hostname} may have restore points of ${reference}, but does not answer; ${cure}`,
+  )
 }
 
 function nothingToRestore(reference: string, oldest: HistoryItem | undefined): Error {

@@ -24,7 +24,8 @@ const NAME = /^[\w.-]{0,255}$/
 /** As in `essaim backup ls`. */
 const BACKUP_ID_LENGTH = 8
 
-export const encodePoint = (point: RestorePoint): string => Buffer.from(RestorePoint.encode(point).finish()).toString('base64')
+export const encodePoint = (point: RestorePoint): string =>
+  Buffer.from(RestorePoint.encode(point).finish()).toString('base64')
 
 /** Reads a point that a node has listed. The node may be hostile, so this returns undefined for anything unusual. */
 export function decodePoint(text: string, node: Pick<Volume, 'nodeId' | 'hostname'>): HistoryItem | undefined {
@@ -43,7 +44,16 @@ function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undef
   if (volume === undefined || kind === undefined) return undefined
   const jobs = volume.origin?.migrations.map(({ name }) => name) ?? []
   const services = volume.claims.map(({ serviceName }) => serviceName)
-  const shown = [id, keptAs, volume.id, volume.name, ownerOf(volume.labels), volume.origin?.stack ?? '', ...jobs, ...services]
+  const shown = [
+    id,
+    keptAs,
+    volume.id,
+    volume.name,
+    ownerOf(volume.labels),
+    volume.origin?.stack ?? '',
+    ...jobs,
+    ...services,
+  ]
   if (!shown.every((name) => NAME.test(name))) return undefined
   const entry = { ...describe(volume, { ...point, origin: volume.origin }), ID: id, Kind: kind, Node: hostname }
   return { entry: { ...entry, BeforeRelease: point.beforeRelease, KeptAs: keptAs }, volume, point }

@@ -5,7 +5,12 @@
 import { StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { StoredUser, Volume } from '../../../proto/gen/objects.ts'
 import { mayDeploy } from '../../shared/access/index.ts'
-import type { HistoryRestoreRequest, RestoredEntry, VolumeHistory, VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import type {
+  HistoryRestoreRequest,
+  RestoredEntry,
+  VolumeHistory,
+  VolumeHistoryEntry,
+} from '../../shared/api-types/volume-history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
 import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
@@ -33,7 +38,11 @@ const LIST_TIMEOUT_MS = 8_000
 const DELETE_TIMEOUT_MS = 3_600_000
 
 /** With '', returns the removed volumes. @throws not-found `volume-not-found` */
-export async function readHistory(components: HistoryComponents, reference: string, call: HistoryCall): Promise<VolumeHistory> {
+export async function readHistory(
+  components: HistoryComponents,
+  reference: string,
+  call: HistoryCall,
+): Promise<VolumeHistory> {
   const catalog = await readCatalog(components, reference === '' ? [] : [reference], call)
   const removed = { ...catalog, items: catalog.items.filter(({ entry }) => entry.Kind === 'removed') }
   const { volumes, items, silent } = reference === '' ? removed : narrow(catalog, reference)
@@ -53,7 +62,14 @@ export async function restoreFromHistory(
   const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
   // A leader of the previous release knows neither `dryRun` nor `snapshotIds`.
   if (dryRun && featureLevel < RESTORE_POINTS_LEVEL)
-    return items.map(({ entry }) => ({ Name: asName || entry.Name, Node: '', Time: entry.Time, KeptAs: '', Stack: '', Source: entry }))
+    return items.map(({ entry }) => ({
+      Name: asName || entry.Name,
+      Node: '',
+      Time: entry.Time,
+      KeptAs: '',
+      Stack: '',
+      Source: entry,
+    }))
   const atMs = Math.max(...items.map(({ entry }) => Date.parse(entry.Time)))
   const backups = items.flatMap(({ backup }) => backup ?? [])
   const start = StartRestoreRequest.fromPartial({
@@ -85,7 +101,9 @@ async function chooseItems(
   if (Points.length > 1 && Points.length !== Volumes.length)
     throw invalidArgument('bad-restore', 'name one point for each volume, or one for all')
   const catalog = await readCatalog(components, Volumes, { ...call, onlyBackups: OnlyBackups })
-  const items = Volumes.map((reference, at) => chooseItem(catalog, reference, { id: Points[at] ?? Points[0] ?? '', atMs }))
+  const items = Volumes.map((reference, at) =>
+    chooseItem(catalog, reference, { id: Points[at] ?? Points[0] ?? '', atMs }),
+  )
   if (new Set(items.map(({ volume }) => volume.id)).size < items.length)
     throw invalidArgument('bad-restore', 'a volume is named twice')
   return items
@@ -99,7 +117,11 @@ export async function purgeHistory(
 ): Promise<readonly VolumeHistoryEntry[]> {
   const call = { deployer: undefined, signal }
   const removed = listPurged((await readCatalog(components, [], call)).items, reference)
-  const { items, silent } = await readCatalog(components, removed.map(({ volume }) => volume.name), call)
+  const { items, silent } = await readCatalog(
+    components,
+    removed.map(({ volume }) => volume.name),
+    call,
+  )
   const purged = listPurged(items, reference)
   for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
     const volumeIds = [...new Set(own.map(({ volume }) => volume.id))]
@@ -108,13 +130,18 @@ export async function purgeHistory(
   const owners = purged.flatMap(({ volume }) => volume.origin?.nodeIds ?? [])
   const missed = silent.find(({ nodeId }) => purged.length === 0 || owners.includes(nodeId))
   if (missed)
-    throw unavailable('history-incomplete', `node ${missed.hostname} may still have data of ${reference}, but does not answer`)
+    throw unavailable(
+      'history-incomplete',
+      `node ${missed.hostname} may still have data of ${reference}, but does not answer`,
+    )
   return purged.map(({ entry }) => entry)
 }
 
 /** Returns the removed volumes that the reference means, and their points. */
 export function listPurged(items: readonly HistoryItem[], reference: string): readonly HistoryItem[] {
-  const removed = items.filter(({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference))
+  const removed = items.filter(
+    ({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference),
+  )
   return items
     .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
     .filter(({ volume }) => removed.some((each) => each.volume.id === volume.id && each.volume.name === volume.name))
@@ -126,13 +153,18 @@ async function readCatalog(
   references: readonly string[],
   { deployer, signal, onlyBackups = false }: HistoryCall & { readonly onlyBackups?: boolean },
 ): Promise<Catalog> {
-  const [listed, overview] = await Promise.all([control.listVolumes({ filters: {} }, signal), control.getBackups({}, signal)])
+  const [listed, overview] = await Promise.all([
+    control.listVolumes({ filters: {} }, signal),
+    control.getBackups({}, signal),
+  ])
   const volumes = listed.volumes.flatMap(({ volume }) => volume ?? [])
   const backups = overview.items.flatMap(({ repository }) => (repository ? toBackupItems(repository) : []))
   const names = references.map(
     (reference) => volumes.find((volume) => isMeant(reference, volume))?.name ?? reference.replace(/@.*/s, ''),
   )
-  const answers = onlyBackups ? [] : await peers.askAll('points.list', { names }, { signal, timeoutMs: LIST_TIMEOUT_MS })
+  const answers = onlyBackups
+    ? []
+    : await peers.askAll('points.list', { names }, { signal, timeoutMs: LIST_TIMEOUT_MS })
   const points = answers.flatMap((answer) => (answer.reply ?? []).flatMap((text) => decodePoint(text, answer) ?? []))
   const isVisible = ({ labels }: Volume): boolean => deployer === undefined || mayDeploy(deployer, ownerOf(labels))
   return {

@@ -112,11 +112,17 @@ export class PointSpace {
     }
     // Only btrfs's quotas would know each snapshot's space, and they slow every write down.
     const { usedBytes, volumeBytes } = this.#measurePool()
-    const perSnapshot = Math.max(0, usedBytes - volumeBytes) / points.filter((point) => kindOf(point) === 'snapshots').length
+    const perSnapshot =
+      Math.max(0, usedBytes - volumeBytes) / points.filter((point) => kindOf(point) === 'snapshots').length
     return [...Map.groupBy(points, ({ volume }) => volume.name)].flatMap(([Name, ofVolume]) =>
       [...Map.groupBy(ofVolume, kindOf)].map(([Kind, own]) => {
         const estimate = usedBytes === 0 ? -1 : Math.round(perSnapshot * own.length)
-        return { Name, Kind, Count: own.length, Size: Kind === 'snapshots' ? estimate : sum(own.map(({ sizeBytes }) => sizeBytes)) }
+        return {
+          Name,
+          Kind,
+          Count: own.length,
+          Size: Kind === 'snapshots' ? estimate : sum(own.map(({ sizeBytes }) => sizeBytes)),
+        }
       }),
     )
   }
@@ -162,7 +168,8 @@ export class PointSpace {
     if (liveBytes - before.liveBytes < usedBytes / 2) return
     await this.#components.freeCaches()
     for (const each of this.#rank(place).last)
-      if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(each))) await this.#noteLoss(each)
+      if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(each)))
+        await this.#noteLoss(each)
   }
 
   /** With plenty of space, the sizes that the node has reported are exact enough. An unknown one proves no growth. */
@@ -172,7 +179,8 @@ export class PointSpace {
     const reported = new Map(assigned().map(({ secretHash, sizeBytes }) => [secretHash, sizeBytes]))
     const sizes: number[] = []
     for (const { driver, path, dataId } of disk.live())
-      if (placeOf(driver.name) === place) sizes.push(isShort ? await usedSpace(path, signal) : (reported.get(dataId) ?? Infinity))
+      if (placeOf(driver.name) === place)
+        sizes.push(isShort ? await usedSpace(path, signal) : (reported.get(dataId) ?? Infinity))
     const validUntilMs = clock.monotonicMs() + (isShort ? BASELINE_PERIOD_MS : 0)
     const baseline = { freeBytes: space.freeBytes, liveBytes: sum(sizes), validUntilMs }
     this.#baselines.set(place, baseline)

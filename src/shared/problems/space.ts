@@ -23,7 +23,10 @@ export function findSpaceProblems(node: Node, report: NodeReport | undefined): r
   const { freeBytes = 0, totalBytes = 0, places = [] } = report ?? {}
   // A node of an earlier version reports only its data root.
   const all = places.length > 0 ? places : [StoragePlace.create({ kind: 'data-root', freeBytes, totalBytes })]
-  return [...all.flatMap((place) => findSpaceProblem(node, place) ?? []), ...findLostPoints(node, report?.lostPoints ?? [])]
+  return [
+    ...all.flatMap((place) => findSpaceProblem(node, place) ?? []),
+    ...findLostPoints(node, report?.lostPoints ?? []),
+  ]
 }
 
 /** The full disk is not named as its cause, because that would hide the loss. */

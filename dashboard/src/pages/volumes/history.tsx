@@ -6,7 +6,23 @@ import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { ActionButton, ActionDialog, Ago, Empty, Field, formatBytes, formatList, formatSentence, formatTime, Loaded, nodeNameOf, Notice, Section, Table, type Column } from '../../ui/index.ts'
+import {
+  ActionButton,
+  ActionDialog,
+  Ago,
+  Empty,
+  Field,
+  formatBytes,
+  formatList,
+  formatSentence,
+  formatTime,
+  Loaded,
+  nodeNameOf,
+  Notice,
+  Section,
+  Table,
+  type Column,
+} from '../../ui/index.ts'
 
 /** Each request asks all nodes. */
 const EVERY_MS = 5_000
@@ -38,8 +54,12 @@ function describeMoment({ release, entries }: Moment) {
   if (release)
     return (
       <>
-        <a href={href('stacks', release.Stack, { tab: 'releases', release: release.Number })}>Release {release.Number}</a>{' '}
-        <span class="muted">{[release.State, release.User, release.Commit?.slice(0, 7)].filter(Boolean).join(' · ')}</span>
+        <a href={href('stacks', release.Stack, { tab: 'releases', release: release.Number })}>
+          Release {release.Number}
+        </a>{' '}
+        <span class="muted">
+          {[release.State, release.User, release.Commit?.slice(0, 7)].filter(Boolean).join(' · ')}
+        </span>
       </>
     )
   const oldest = entries.at(-1)
@@ -52,8 +72,17 @@ const COLUMNS: readonly Column<Moment>[] = [
   { title: 'When', cell: ({ time }) => <Ago at={time} /> },
   { title: 'Time', wideOnly: true, cell: ({ time }) => <span class="muted number">{formatTime(time)}</span> },
   { title: 'What', cell: describeMoment },
-  { title: 'Kept on', wideOnly: true, cell: ({ entries: [entry] }) => (entry?.Kind === 'backup' ? 'the backup target' : entry?.Node) },
-  { title: 'Size', number: true, wideOnly: true, cell: ({ entries: [entry] }) => entry && entry.Size >= 0 && formatBytes(entry.Size) },
+  {
+    title: 'Kept on',
+    wideOnly: true,
+    cell: ({ entries: [entry] }) => (entry?.Kind === 'backup' ? 'the backup target' : entry?.Node),
+  },
+  {
+    title: 'Size',
+    number: true,
+    wideOnly: true,
+    cell: ({ entries: [entry] }) => entry && entry.Size >= 0 && formatBytes(entry.Size),
+  },
   {
     title: '',
     number: true,
@@ -71,7 +100,10 @@ export function History({ volumeId }: { readonly volumeId: string }) {
   const live = useLive('GET /volume-history', { query: { volume: volumeId }, everyMs: EVERY_MS })
   const { Entries: entries = [], SilentNodes: silent = [] } = live.data ?? {}
   const stack = entries[0]?.Stack ?? ''
-  const releases = useLive(stack === '' ? undefined : 'GET /stacks/{name}/releases', { params: { name: stack }, everyMs: EVERY_MS })
+  const releases = useLive(stack === '' ? undefined : 'GET /stacks/{name}/releases', {
+    params: { name: stack },
+    everyMs: EVERY_MS,
+  })
   const [action] = useParam('action')
   const [target] = useParam('target')
   // A point may expire while the dialog is open. Another one must not take its place.
@@ -84,7 +116,9 @@ export function History({ volumeId }: { readonly volumeId: string }) {
   const rows = toMoments(entries, releases.data ?? [])
   return (
     <Section title="History" summary="Restore points are lost with their node. Backups are not.">
-      {silent.length > 0 && <Notice tone="warning">The restore points on {formatList(silent)} cannot be listed now.</Notice>}
+      {silent.length > 0 && (
+        <Notice tone="warning">The restore points on {formatList(silent)} cannot be listed now.</Notice>
+      )}
       <Loaded live={live}>
         {() => <Table label="History" columns={COLUMNS} rows={rows} rowKey={keyOf} firstRows={15} empty={empty} />}
       </Loaded>
@@ -111,13 +145,25 @@ function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time } }: 
   const [typed, setName] = useState('')
   const As = typed.trim()
   const run = async (): Promise<string> => {
-    const [restored] = await api.call('POST /volume-history/restore', { body: { Volumes: [volumeId], Points: [ID], As } })
+    const [restored] = await api.call('POST /volume-history/restore', {
+      body: { Volumes: [volumeId], Points: [ID], As },
+    })
     // The restored volume has another id than the removed one.
     if (own === undefined) navigate(href('volumes'))
     const kept = restored?.KeptAs && `The replaced data is in the volume ${restored.KeptAs}.`
-    return [`${restored?.Name ?? Name} is restored.`, kept, formatSentence(restored?.Warning ?? '')].filter(Boolean).join(' ')
+    return [`${restored?.Name ?? Name} is restored.`, kept, formatSentence(restored?.Warning ?? '')]
+      .filter(Boolean)
+      .join(' ')
   }
-  const command = ['essaim', 'volume', 'restore', '--point', ID, ...(As ? ['--as', As] : []), `${Name}@${own?.Node ?? Node}`]
+  const command = [
+    'essaim',
+    'volume',
+    'restore',
+    '--point',
+    ID,
+    ...(As ? ['--as', As] : []),
+    `${Name}@${own?.Node ?? Node}`,
+  ]
   const losses = [
     own === undefined && `There is a volume ${Name} again, and this may replace its data.`,
     `Its tasks restart, and no longer see what was written after ${formatTime(Time)}.`,

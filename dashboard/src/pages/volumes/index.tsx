@@ -65,7 +65,9 @@ function useRemoved(backups: BackupStatus | undefined): readonly RemovedVolume[]
   const kept = useLive(useMay('deployer') ? 'GET /volume-history' : undefined, { on: ['volume'] }).data?.Entries ?? []
   const backedUp = (backups?.Items ?? [])
     .filter(({ State: state, VolumeID }) => state === 'removed' && kept.every((entry) => entry.VolumeID !== VolumeID))
-    .flatMap(({ VolumeID, Name, Node, Backups }) => Backups.slice(-1).map(({ Time }) => ({ VolumeID, Name, Node, Time })))
+    .flatMap(({ VolumeID, Name, Node, Backups }) =>
+      Backups.slice(-1).map(({ Time }) => ({ VolumeID, Name, Node, Time })),
+    )
   return [...kept, ...backedUp]
 }
 

@@ -71,7 +71,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
         </Notice>
       )}
       <Facts facts={facts} />
-      {volume.Replication && <Copies volume={volume} />}
+      {volume.Replication && volume.Options['copies'] !== '1' && <Copies volume={volume} />}
       {mayRestore && <History volumeId={volume.ID} />}
       {backups && mayRestore && <Backups subject={subject} isEnabled={backups.Enabled} />}
     </Page>

@@ -62,7 +62,12 @@ export const VOLUME_HISTORY_ROUTES = {
     reply: VolumeHistory,
   },
   /** Restores all of these volumes or none. The reply has the order of the request. */
-  'POST /volume-history/restore': { role: 'deployer', long: true, body: HistoryRestoreRequest, reply: z.array(RestoredEntry) },
+  'POST /volume-history/restore': {
+    role: 'deployer',
+    long: true,
+    body: HistoryRestoreRequest,
+    reply: z.array(RestoredEntry),
+  },
   /** Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker deletes only its own. */
   'DELETE /volume-history/{volume}': {
     role: 'admin',

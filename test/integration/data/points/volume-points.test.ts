@@ -4,7 +4,15 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statfsSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
-import { PointFailure, PointGoal, PointOrder, PointState, Task, Volume, VolumeOperation } from '../../../../proto/gen/objects.ts'
+import {
+  PointFailure,
+  PointGoal,
+  PointOrder,
+  PointState,
+  Task,
+  Volume,
+  VolumeOperation,
+} from '../../../../proto/gen/objects.ts'
 import { diskSpace } from '../../../../src/daemon/disk/watch.ts'
 import { RestorePoints } from '../../../../src/data/points/index.ts'
 import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
@@ -39,7 +47,8 @@ async function open(): Promise<void> {
     nodeId: () => 'node',
     assigned: () => [...assigned.values()],
     async report(reports) {
-      for (const { volumeId, result } of reports) assign(volumeId, { pointOrder: { ...assigned.get(volumeId)!.pointOrder!, result } })
+      for (const { volumeId, result } of reports)
+        assign(volumeId, { pointOrder: { ...assigned.get(volumeId)!.pointOrder!, result } })
     },
     measureDisk: () => diskSpace(dataRoot),
     freeCaches: async () => rmSync(join(dataRoot, 'cache'), { force: true }),
@@ -66,9 +75,21 @@ const fill = (file: string, leftBytes: number): void => writeFileSync(file, Buff
 async function create(name: string, content: string | Buffer): Promise<void> {
   await volumes.cluster.create({ name, driver: LOCAL, labels: {} })
   writeFileSync(fileOf(name), content)
-  const fields = { id: name, name, driver: LOCAL, nodeId: 'node', origin: {}, claims: [{ serviceName: name, slots: [1] }] }
-  assign(name, Volume.fromPartial({ ...fields, secretHash: volumes.cluster.find(name)!.dataId, sizeBytes: content.length }))
-  await eventually('the description', async () => readFileSync(fileOf(name, '../volume.json'), 'utf8').includes('origin'))
+  const fields = {
+    id: name,
+    name,
+    driver: LOCAL,
+    nodeId: 'node',
+    origin: {},
+    claims: [{ serviceName: name, slots: [1] }],
+  }
+  assign(
+    name,
+    Volume.fromPartial({ ...fields, secretHash: volumes.cluster.find(name)!.dataId, sizeBytes: content.length }),
+  )
+  await eventually('the description', async () =>
+    readFileSync(fileOf(name, '../volume.json'), 'utf8').includes('origin'),
+  )
 }
 
 async function remove(name: string): Promise<void> {
@@ -80,7 +101,9 @@ async function remove(name: string): Promise<void> {
 function order(release: number, goal: PointGoal) {
   const limits = { maxBytes: 1e9, maxPauseMs: 60_000 }
   const dataId = assigned.get('db')!.secretHash
-  assign('db', { pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...limits }) })
+  assign('db', {
+    pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...limits }),
+  })
   return eventually('the answer', async () => assigned.get('db')!.pointOrder!.result)
 }
 
@@ -209,11 +232,15 @@ test('caches yield first, then older points; the last ones only to live data, an
     assert.deepEqual(listIds(), left)
   }
   await restart()
-  assert.deepEqual(points.space.listLosses(), ['the restore point of db from before release 2', 'the removed volume gone'])
+  assert.deepEqual(points.space.listLosses(), [
+    'the restore point of db from before release 2',
+    'the removed volume gone',
+  ])
 })
 
 test('a copy on btrfs shares its blocks with the original', async () => {
-  const script = 'truncate -s 200M image; mkfs.btrfs -q --mixed image; mkdir disk; mount -o loop image disk; mkdir disk/a disk/b'
+  const script =
+    'truncate -s 200M image; mkfs.btrfs -q --mixed image; mkdir disk; mount -o loop image disk; mkdir disk/a disk/b'
   execFileSync('sh', ['-ec', `${script}; head -c 20M /dev/urandom > disk/a/page; sync -f disk`], { cwd: dataRoot })
   const disk = join(dataRoot, 'disk')
   const before = freeBytes(disk)

@@ -25,14 +25,30 @@ const CASES: readonly (readonly [string, Case, string])[] = [
   ['skips replaced data', { items: [item(2, REPLACED), item(1)] }, '1'],
   ['takes replaced data that is named', { items: [item(2, REPLACED), item(1)], id: '2' }, '2'],
   ['takes a point of an earlier owner', { items: [item(1, PERIODIC, db, 'b')] }, '1'],
-  ['refuses a point of a node that never had the volume', { items: [item(2, PERIODIC, db, 'c'), item(1)] }, 'point-ambiguous'],
-  ['refuses while the owner is silent', { items: [item(1, PERIODIC, db, 'b')], silent: [node('a')] }, 'history-incomplete'],
+  [
+    'refuses a point of a node that never had the volume',
+    { items: [item(2, PERIODIC, db, 'c'), item(1)] },
+    'point-ambiguous',
+  ],
+  [
+    'refuses while the owner is silent',
+    { items: [item(1, PERIODIC, db, 'b')], silent: [node('a')] },
+    'history-incomplete',
+  ],
   ['ignores another silent node', { items: [item(1)], silent: [node('c')] }, '1'],
   ['takes the removed predecessor of a volume', { items: [item(1, REMOVED, earlier)] }, '1'],
-  ['refuses to choose between a removed volume and its successor', { items: [item(2), item(1, REMOVED, earlier)] }, 'point-ambiguous'],
+  [
+    'refuses to choose between a removed volume and its successor',
+    { items: [item(2), item(1, REMOVED, earlier)] },
+    'point-ambiguous',
+  ],
   ["never takes another replica's data", { items: [item(2, REMOVED, replica), item(1)] }, '1'],
   ['refuses to choose between replicas', { volumes: [db, replica], items: [item(1)] }, 'volume-ambiguous'],
-  ['refuses to choose between removed replicas', { volumes: [], items: [item(2, REMOVED, replica), item(1, REMOVED)] }, 'volume-ambiguous'],
+  [
+    'refuses to choose between removed replicas',
+    { volumes: [], items: [item(2, REMOVED, replica), item(1, REMOVED)] },
+    'volume-ambiguous',
+  ],
   ['finds a removed replica by its node', { items: [item(2), item(1, REMOVED, replica)], reference: 'db@c' }, '1'],
 ]
 
@@ -44,8 +60,10 @@ for (const [name, { reference = 'db', id = '', atMs = 0, ...catalog }, expected]
   })
 
 test("a node cannot list a point in another node's name, nor one that would break the list", () => {
-  const decode = (fields: Partial<RestorePoint>) => decodePoint(encodePoint({ ...item(1).point!, ...fields }), node('c'))
+  const decode = (fields: Partial<RestorePoint>) =>
+    decodePoint(encodePoint({ ...item(1).point!, ...fields }), node('c'))
   assert.equal(decode({ nodeId: 'a' })?.point?.nodeId, 'c')
-  for (const fields of [{ id: '1; rm -r /' }, { timeMs: 9e15 }, { volume: undefined }]) assert.equal(decode(fields), undefined)
+  for (const fields of [{ id: '1; rm -r /' }, { timeMs: 9e15 }, { volume: undefined }])
+    assert.equal(decode(fields), undefined)
   assert.equal(decodePoint('/////w==', node('c')), undefined)
 })

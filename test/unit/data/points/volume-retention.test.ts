@@ -7,7 +7,13 @@ import { listExpired, rankForDeletion, type Retained } from '../../../../src/dat
 const MINUTE = 60_000
 const DAY = 1_440 * MINUTE
 const { PERIODIC, RELEASE, REMOVED, REPLACED } = PointKind
-const point = (kind: PointKind, timeMs: number, beforeRelease = 0): Retained => ({ kind, timeMs, beforeRelease, isSnapshot: false, volume: { id: 'db' } })
+const point = (kind: PointKind, timeMs: number, beforeRelease = 0): Retained => ({
+  kind,
+  timeMs,
+  beforeRelease,
+  isSnapshot: false,
+  volume: { id: 'db' },
+})
 
 test('after any pattern of changes, thinning keeps few points, and the data of each promised time', () => {
   const burst = fc.record({ idleMs: fc.nat(2 * DAY), minutes: fc.integer({ min: 1, max: 1_600 }) })
@@ -25,7 +31,11 @@ test('after any pattern of changes, thinning keeps few points, and the data of e
         assert.ok(kept.length <= 68, `${kept.length} points`)
       }
     const asOf = (points: readonly Retained[], atMs: number) => points.findLast(({ timeMs }) => timeMs <= atMs)
-    for (const [span, step] of [[30, 1], [180, 10], [1_440, 60]] as const)
+    for (const [span, step] of [
+      [30, 1],
+      [180, 10],
+      [1_440, 60],
+    ] as const)
       for (let atMs = nowMs - (nowMs % (step * MINUTE)); atMs >= nowMs - span * MINUTE; atMs -= step * MINUTE)
         assert.equal(asOf(kept, atMs), asOf(all, atMs))
   })
@@ -34,15 +44,30 @@ test('after any pattern of changes, thinning keeps few points, and the data of e
 
 test('three releases keep their copies, and after a week only the newest does', () => {
   const points = [1, 2, 3, 4, 4].map((release, at) => point(RELEASE, at, release))
-  assert.deepEqual(listExpired(points, DAY, () => true), points.slice(0, 1))
-  assert.deepEqual(listExpired(points, 8 * DAY, () => true), points.slice(0, 3))
-  assert.deepEqual(listExpired(points, 8 * DAY, () => false), points)
+  assert.deepEqual(
+    listExpired(points, DAY, () => true),
+    points.slice(0, 1),
+  )
+  assert.deepEqual(
+    listExpired(points, 8 * DAY, () => true),
+    points.slice(0, 3),
+  )
+  assert.deepEqual(
+    listExpired(points, 8 * DAY, () => false),
+    points,
+  )
 })
 
 test('a removed volume expires after seven days, and replaced data never', () => {
   const points = [point(REMOVED, 0), point(REPLACED, 0)]
-  assert.deepEqual(listExpired(points, 7 * DAY, () => false), [])
-  assert.deepEqual(listExpired(points, 7 * DAY + 1, () => false), points.slice(0, 1))
+  assert.deepEqual(
+    listExpired(points, 7 * DAY, () => false),
+    [],
+  )
+  assert.deepEqual(
+    listExpired(points, 7 * DAY + 1, () => false),
+    points.slice(0, 1),
+  )
 })
 
 test('points yield by their kind before their age, and replaced data does not', () => {

@@ -20,9 +20,15 @@ const restore = (view: WriteView, ...points: readonly RestorePoint[]) =>
 
 test('a volume has no origin while an upgrade can be undone, nor if no service has used it', async () => {
   const old = await storeWith({ level: RESTORE_POINTS_LEVEL - 1, services: [service('db')] })
-  assert.equal(old.view((view) => computeOrigin(view, data)), undefined)
+  assert.equal(
+    old.view((view) => computeOrigin(view, data)),
+    undefined,
+  )
   const current = await storeWith({})
-  assert.equal(current.view((view) => computeOrigin(view, volume('plain@a'))), undefined)
+  assert.equal(
+    current.view((view) => computeOrigin(view, volume('plain@a'))),
+    undefined,
+  )
 })
 
 test('a volume keeps its constraints while its services are removed one by one', async () => {
@@ -42,7 +48,12 @@ test("only the owner's first final answer to the current goal counts", async () 
   const store = await storeWith({ volumes: [data] })
   await store.update((view) => {
     const answer = (from: string, goal: PointGoal, state: PointState): string => {
-      writePointResult(view, node(from), { volumeId: data.id, pointId: 'p', goal, result: PointResult.create({ state }) })
+      writePointResult(view, node(from), {
+        volumeId: data.id,
+        pointId: 'p',
+        goal,
+        result: PointResult.create({ state }),
+      })
       return followPoint(view, data.id, 'p').state
     }
     orderPoint(view, [data], { id: 'p', goal: PointGoal.TAKE, release: 'shop/1' })
@@ -58,7 +69,8 @@ test('a restore on two nodes ends for both when one goes down', async () => {
   const store = await storeWith({ volumes: [data, files] })
   await store.update((view) => {
     restore(view, pointOf(data), pointOf(files))
-    const decide = () => decidePhase(view, view.get('volume', data.id)!.operation!, volumesOfOperation(view, 'restore')).type
+    const decide = () =>
+      decidePhase(view, view.get('volume', data.id)!.operation!, volumesOfOperation(view, 'restore')).type
     assert.equal(decide(), 'wait')
     view.update('node', { ...view.get('node', 'b')!, status: node('b', { state: NodeState.DOWN }).status })
     assert.equal(decide(), 'abort')
@@ -68,7 +80,13 @@ test('a restore on two nodes ends for both when one goes down', async () => {
 test('a point replaces no volume of another name, and does not part the volumes of a task', async () => {
   const log = volume('log@a', { db: [1] })
   const store = await storeWith({ volumes: [data, log], services: [service('db', { sources: ['data', 'log'] })] })
-  await assert.rejects(store.update((view) => restore(view, pointOf({ ...data, name: 'mine' }))), code('bad-restore'))
-  await assert.rejects(store.update((view) => restore(view, pointOf(data, 'b'))), code('restore-node'))
+  await assert.rejects(
+    store.update((view) => restore(view, pointOf({ ...data, name: 'mine' }))),
+    code('bad-restore'),
+  )
+  await assert.rejects(
+    store.update((view) => restore(view, pointOf(data, 'b'))),
+    code('restore-node'),
+  )
   await store.update((view) => restore(view, pointOf(data, 'b'), pointOf(log, 'b')))
 })
