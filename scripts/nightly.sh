@@ -18,11 +18,12 @@ run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
   sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest-data slowest-stacks slowest-cluster
-  long-data long-replication long-stacks long-machines long-cluster
+  long-data long-replication long-stacks long-machines long-cluster long-undo
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
 step_of() {
   case $1 in
+    test/long/undo.test.ts) echo long-undo ;;
     test/long/*@(replicated|patroni)*) echo long-replication ;;
     test/long/*@(backup|backrest|data|moves|restore|set-back|volume)*) echo long-data ;;
     test/long/*@(machines|install|migrate)*) echo long-machines ;;

@@ -19,10 +19,11 @@ const readCustomers = (): Promise<string> => queryShop(fresh, 'select * from cus
 const hasTicked = async (): Promise<boolean> => (await fresh.docker('ps', '--all')).includes('tick.')
 
 before(async () => {
-  scene = await GitScene.start('e2rgit', ['m1'], ['new'])
+  scene = await GitScene.start('e2rgit', ['m1'], { workers: ['new'] })
   const { host: m1, users, cluster } = scene
   const target = join(users.folder, 'target')
   fresh = cluster.host('new')
+  await fresh.docker('swarm', 'leave')
   await loadImages([m1], 'postgres')
   scene.commit(
     'shop',

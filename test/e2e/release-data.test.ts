@@ -51,8 +51,10 @@ test('a rollback with data brings back a dropped column and deleted files, and t
   assert.equal(await queryShop(w1, 'select distinct code from visits'), 'one')
 })
 
-test('a second rollback with data undoes the first', async () => {
-  await run(ROLL_BACK)
+test("a deployer's second rollback with data undoes the first", async () => {
+  await run('essaim api enable')
+  await users.add('dev', '--role deployer --stack shop')
+  await users.run('dev', ROLL_BACK)
   assert.equal(await readCustomers(), 'Ada')
   assert.equal(await readCodeAndUploads(), 'two')
 })

@@ -259,8 +259,9 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /** Starts a host again after `host.kill()`. As after a power cut, only its disk is preserved. */
-  async startAgain(host: TestHost): Promise<void> {
+  async startAgain(host: TestHost, beforeDaemon?: () => Promise<void>): Promise<void> {
     host.host = await this.network.addHost(host.name, Number(host.address.split('.')[3]))
+    await beforeDaemon?.()
     await host.startDaemon()
   }
 

@@ -68,6 +68,12 @@ ENTRYPOINT ["/busybox", "httpd", "-f", "-h", "/www"]`,
   'site/index.html': 'one',
 })
 
+interface GitSceneOptions {
+  readonly workers?: readonly string[]
+  /** Called for each host before the swarm is formed. */
+  readonly prepare?: (host: TestHost) => Promise<void>
+}
+
 export class GitScene implements AsyncDisposable {
   readonly cluster: TestCluster
   readonly users: TestUsers
@@ -82,15 +88,15 @@ export class GitScene implements AsyncDisposable {
     this.users = new TestUsers(cluster, this.host)
   }
 
-  /** All `hosts` are managers, and `spare` ones are in no cluster. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
+  /** All `hosts` are managers. The scripts of `users` find the files `token` and `ca.pem` in their folder. */
   static async start(
     name: string,
     hosts: readonly string[] = ['m1'],
-    spare: readonly string[] = [],
+    { workers = [], prepare }: GitSceneOptions = {},
   ): Promise<GitScene> {
-    const cluster = await TestCluster.start({ name, hosts: [...hosts, ...spare] })
+    const cluster = await TestCluster.start({ name, hosts: [...hosts, ...workers] })
+    if (prepare) await Promise.all(cluster.hosts.map(prepare))
     await Promise.all([cluster.formSwarm(hosts), cluster.importDemoImage('base:1')])
-    for (const each of spare) await cluster.host(each).docker('swarm', 'leave')
     const scene = await GitScene.attach(cluster)
     await scene.run('essaim http enable')
     return scene

@@ -54,6 +54,17 @@ scenario('a built database in a subfolder of a replicated volume is upgraded, an
   assert.match(await stack.refuse({ image: 'postgres:15' }), /PostgreSQL 15 cannot open the files of version 17/)
 })
 
+scenario('a rollback with data returns to the old version and its files, and a second one to the new', async () => {
+  await using stack = await start('undone', { driver: 'replicated' })
+  await stack.change(NEXT_VERSION, UPGRADE)
+  assert.equal(await stack.check(), '17')
+  for (const version of [/^15/, /^17/]) {
+    await scene.run('essaim stack rollback --data undone')
+    assert.match(await stack.database.query('show server_version'), version)
+    await stack.database.moreRows()
+  }
+})
+
 scenario("a bot's commit is refused, its revert needs no consent, and --redeploy upgrades", async () => {
   await using stack = new GuardedStack(scene.cluster, 'bot', { pgdata: DATA })
   const files = (image: string) => ({ 'compose.yaml': toCompose('bot', { ...stack.file, image }) })

@@ -7,7 +7,6 @@ import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
-import { NO_PROMPT } from '../shared-options.ts'
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
@@ -81,7 +80,7 @@ const rollback: CommandSpec = {
     ...START_OPTIONS,
     CONFIRM,
     { flags: '--data', help: 'Also return the volumes to their restore points; the present data is kept' },
-    NO_PROMPT,
+    { flags: '-y, --yes', help: 'With --data: Do not ask before data is replaced' },
     { flags: '--dry-run', help: 'Only show what would change' },
     { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, which may damage data' },
   ],
@@ -206,7 +205,7 @@ async function confirmOlderData(cli: Cli, plan: ReleasePlan, options: OptionValu
   if (!restoresData(plan))
     throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
   const question = `${formatChanges(plan.Changes)}The stack will no longer have what was written since then. Continue?`
-  if (cli.stdin.isTTY && options['force'] !== true && !(await confirmed(cli, question)))
+  if (cli.stdin.isTTY && options['yes'] !== true && !(await confirmed(cli, question)))
     throw failedPrecondition('unconfirmed', 'Nothing was changed')
   return { PlanDigest: plan.Digest }
 }

@@ -2,9 +2,10 @@
 import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleasePoint } from '../../../../proto/gen/objects.ts'
 import type { ReadView } from '../../store/index.ts'
+import { isLost } from '../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../volumes/index.ts'
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../volumes/index.ts'
-import { listReleases, releaseId } from './records.ts'
+import { isChange, listReleases, releaseId } from './records.ts'
 
 /** Returns true once a rollback has put the older data in place. */
 export const hasExchangedData = ({ steps }: Release): boolean =>
@@ -23,11 +24,11 @@ export function listChangedData(view: ReadView, release: Release): readonly Rele
 
 /**
  * Returns the release that `rollback --data` undoes by default. People first try a plain rollback or change a service,
- * so such releases do not count. Neither does a failed one that has left the data alone.
+ * so such releases do not count. Neither does one that has changed nothing, or has failed before it came to the data.
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
-    if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE) return true
+    if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE) return release.steps.some(isChange)
     return listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
   })
 }
@@ -72,10 +73,10 @@ function describeLeftRun(run: MigrationRun): string {
   return `the migration ${formatRun(run)} has not completed, but may have written; that stays in place`
 }
 
-/** Returns true if the release has changed data, and has a point for all of it. */
+/** Returns true if the release has changed data, and has a point on a living node for all of it. */
 export function hasAllPoints(view: ReadView, release: Release): boolean {
   const changed = listChangedData(view, release)
-  return changed.length > 0 && changed.every(({ point }) => point !== undefined)
+  return changed.length > 0 && changed.every(({ point }) => point !== undefined && !isLost(view.get('node', point.nodeId)))
 }
 
 export const adviseDataRollback = ({ stack, number }: Release): string =>

@@ -13,6 +13,7 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { requireLevel, RESTORE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { formatRfc3339 } from '../../../shared/base/units.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { startRestore } from '../../backup/restores.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listMigrationRuns } from '../../volumes/index.ts'
@@ -149,13 +150,19 @@ function findObstacle(writer: Writer, volume: Volume): string | undefined {
     return `volume ${name} is also used outside the stack${deployerId ? '' : `, by ${nameOf(foreign)}`}; ${byHand}`
   if (volume.hasContainers) return `a container that belongs to no service uses volume ${name}; remove it first`
   if (volume.operation !== undefined || volume.removing) return `volume ${name} is being moved, replaced or removed`
+  const member = findClusterMember(writer, volume)
+  return member && `the database ${member.name} has peers, which would not follow it into the past; ${byHand}`
+}
+
+/** The spec of a primary may not show its peers. A server of the same kind in its stack then does. */
+function findClusterMember(writer: Writer, volume: Volume): ReleaseService | undefined {
   const entries = listCurrentEntries(writer)
-  const server = entries.find(
-    (entry) => writesTo(entry.spec, volume) && (isDatabase(view, entry) || hasPeers(view, entry)),
-  )
-  if (server !== undefined && hasPeers(view, server))
-    return `the database ${server.name} has peers, which would not follow it into the past; ${byHand}`
-  return undefined
+  const members = entries.filter((entry) => hasPeers(writer.view, entry))
+  const kindOf = ({ spec }: ReleaseService) => findServiceDatabase(spec?.task)?.database.kind
+  const kinds = members.flatMap((member) => kindOf(member) ?? [])
+  return entries
+    .filter(({ spec }) => writesTo(spec, volume))
+    .find((entry) => members.includes(entry) || kinds.some((kind) => kind === kindOf(entry)))
 }
 
 /** Returns true if the rollback gives the service the files that it had with this spec. Its guards then do not apply. */

@@ -20,6 +20,7 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   if (step.state === StepState.PENDING)
     return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
   if (step.state !== StepState.RUNNING) return ''
+  if (step.kind === StepKind.UPDATE && !step.watched) return ''
   if (step.kind === StepKind.STOP) return 'its tasks are stopping'
   if (step.kind === StepKind.POINT)
     return release.points

@@ -27,6 +27,15 @@ test('a broken image is rolled back and not tried again, not even by a new leade
   assert.equal(await push(leader, '3'), image('3'))
 })
 
+test('a restored cluster follows no new image until it is resumed', async () => {
+  const leader = await Leader.with(OFTEN)
+  const pause = (automationPaused: boolean) => leader.store.update((view) => view.update('cluster', { ...view.cluster()!, automationPaused }))
+  await pause(true)
+  assert.equal(await push(leader, '2'), image('1'))
+  await pause(false)
+  assert.equal(await push(leader, '2'), image('2'))
+})
+
 test("a user's rollback stays", async () => {
   const leader = await Leader.with(OFTEN)
   await push(leader, '2')

@@ -1,0 +1,211 @@
+/** A shop with PostgreSQL and uploads on two machines, whose disks lose unsynced data. It remembers what it has acknowledged. */
+import assert from 'node:assert/strict'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { removeLeftovers } from '../../deploy/hosts/index.ts'
+import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
+import { loadImages } from '../apps/images.ts'
+import { Disk } from '../chaos/disk.ts'
+import { signal } from '../chaos/machine.ts'
+import { eventually, type TestHost } from './cluster.ts'
+import { GitScene } from './git.ts'
+import { volumesNamed } from './volumes.ts'
+
+export interface ShopKind {
+  readonly followsGit: boolean
+  readonly buildsDatabase: boolean
+  readonly driver: 'local' | 'replicated'
+}
+
+/** How one deployment differs from the good project. */
+export interface ShopEdit {
+  readonly migration?: string
+  readonly databaseVolume?: string
+  readonly uploadsVolume?: string
+}
+
+const PATIENCE_MS = 120_000
+const WRITE_PERIOD_MS = 500
+const SCRIPT = '#!/bin/sh -e\nexport PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin\necho\n'
+
+const APPLICATION = {
+  'app/Dockerfile': 'FROM postgres:15\nCOPY --from=base:1 /bin/busybox /busybox\nCOPY --chmod=755 . /www/cgi-bin/',
+  'app/write': `${SCRIPT}psql -qc "insert into items values ($QUERY_STRING)"
+echo $QUERY_STRING >/uploads/$QUERY_STRING
+sync /uploads/$QUERY_STRING /uploads
+echo acknowledged`,
+  'app/read': `${SCRIPT}psql -qAtc "select 'row ' || n from items"
+find /uploads -type f -exec sed 's/^/file /' {} +
+echo end`,
+}
+
+function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databaseVersion: number): string {
+  const { databaseVolume = 'db', uploadsVolume = 'uploads' } = edit
+  const deploy = { update_config: { monitor: '1ms' }, restart_policy: { delay: '1s' } }
+  const web = {
+    build: 'app',
+    entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
+    environment: { PGHOST: 'db', PGUSER: 'postgres', PGPASSWORD: 'secret', PGCONNECT_TIMEOUT: 3 },
+    volumes: [`${uploadsVolume}:/uploads`],
+    stop_signal: 'SIGKILL',
+  }
+  const services = {
+    web: { ...web, ports: ['8080:80'], depends_on: { migrate: { condition: 'service_completed_successfully' } }, deploy },
+    migrate: { ...web, entrypoint: ['/www/cgi-bin/migrate'], restart: 'no', depends_on: { db: { condition: 'service_healthy' } } },
+    db: {
+      ...(buildsDatabase ? { build: 'db' } : { image: `postgres:15.${databaseVersion}` }),
+      environment: { POSTGRES_PASSWORD: 'secret' },
+      volumes: [`${databaseVolume}:/var/lib/postgresql/data`],
+      healthcheck: { test: 'pg_isready -h 127.0.0.1', interval: '10s', start_period: '2m', start_interval: '1s' },
+      deploy,
+    },
+  }
+  // A second copy could take over, and may then lack the last seconds.
+  const volume = { driver, ...(driver === 'replicated' && { driver_opts: { copies: '1' } }) }
+  return JSON.stringify({ services, volumes: { [databaseVolume]: volume, [uploadsVolume]: volume } })
+}
+
+export class MistakesScene implements AsyncDisposable {
+  readonly kind: ShopKind
+  readonly git: GitScene
+  readonly #disks: ReadonlyMap<TestHost, Disk>
+  readonly #acknowledged: number[] = []
+  #writes = 0
+  #deployments = 0
+  #databaseVersion = 0
+
+  private constructor(kind: ShopKind, git: GitScene, disks: ReadonlyMap<TestHost, Disk>) {
+    this.kind = kind
+    this.git = git
+    this.#disks = disks
+  }
+
+  /** Starts the machines, without the shop. */
+  static async start(kind: ShopKind): Promise<MistakesScene> {
+    const disks = new Map<TestHost, Disk>()
+    const prepare = async (host: TestHost): Promise<void> => {
+      const disk = new Disk(host.dataRoot, '16G')
+      disks.set(host, disk)
+      await Promise.all([host.killDaemon('SIGTERM'), disk.format()])
+      await disk.mount(host.host)
+      await host.startDaemon()
+    }
+    const git = await GitScene.start('undo', ['m1'], { workers: ['w1'], prepare })
+    for (const folder of ['app', 'db']) mkdirSync(join(git.users.folder, folder))
+    await loadImages([git.host], 'postgres')
+    return new MistakesScene(kind, git, disks)
+  }
+
+  /** Returns both outputs. Rejects if the script fails. */
+  run(script: string): Promise<string> {
+    return this.git.run(`exec 2>&1\n${script}`)
+  }
+
+  /** Makes another image for the database, which the next deployment uses. */
+  async renewDatabase(): Promise<void> {
+    this.#databaseVersion += 1
+    if (this.kind.buildsDatabase) return
+    this.git.users.write('db/Dockerfile', this.#databaseDockerfile)
+    await this.run(`essaim build --quiet --tag postgres:15.${this.#databaseVersion} db`)
+  }
+
+  get #databaseDockerfile(): string {
+    return `FROM postgres:15\nENV BUILD=${this.#databaseVersion}`
+  }
+
+  /** Deploys new code, from the folder or as a commit. */
+  deploy(edit: ShopEdit = {}, flags = ''): Promise<string> {
+    this.#deployments += 1
+    const migration = [
+      'until psql -qc "create table if not exists items (n int)"; do sleep 1; done',
+      edit.migration ?? '',
+      `# ${this.#deployments}`,
+    ]
+    const files = {
+      ...APPLICATION,
+      'app/migrate': SCRIPT + migration.join('\n'),
+      'db/Dockerfile': this.#databaseDockerfile,
+      'compose.yaml': toCompose(this.kind, edit, this.#databaseVersion),
+    }
+    if (this.kind.followsGit) this.git.commit('shop', files)
+    else for (const [path, text] of Object.entries(files)) this.git.users.write(path, text)
+    return this.run(`essaim stack deploy ${this.kind.followsGit ? `${this.git.flags('shop')} --git-admin` : ''} ${flags} shop`)
+  }
+
+  /** Returns the newest release, when it has ended. */
+  lastRelease(): Promise<Release> {
+    const attempt = async (): Promise<Release> => {
+      const [newest] = (await this.git.host.api('GET', '/stacks/shop/releases')).body as Release[]
+      assert.ok(newest && !isInProgress(newest), JSON.stringify(newest))
+      return newest
+    }
+    return eventually('the release to end', attempt, PATIENCE_MS)
+  }
+
+  #call(path: string): Promise<string> {
+    return this.git.cluster.curl(`http://${this.git.host.address}:8080/cgi-bin/${path}`, '--max-time', '10')
+  }
+
+  async #write(): Promise<boolean> {
+    const number = (this.#writes += 1)
+    const isAcknowledged = (await this.#call(`write?${number}`).catch(() => '')).includes('acknowledged')
+    if (isAcknowledged) this.#acknowledged.push(number)
+    return isAcknowledged
+  }
+
+  /** Adds rows and files for as long as the work takes. */
+  async underWrites(work: () => Promise<unknown>): Promise<void> {
+    const ended = new AbortController()
+    const keepWriting = async (): Promise<void> => {
+      while (!ended.signal.aborted) await Promise.all([this.#write(), delay(WRITE_PERIOD_MS)])
+    }
+    await Promise.all([keepWriting(), work().finally(() => ended.abort())])
+  }
+
+  /** Returns what the shop has acknowledged, and lacks in its first complete answer: `row 7`, `file 9`. */
+  async listMissing(): Promise<readonly string[]> {
+    const read = async () => {
+      const lines = (await this.#call('read')).split('\n')
+      return lines.includes('end') && new Set(lines)
+    }
+    const served = await eventually('the shop to answer', read, PATIENCE_MS)
+    return this.#acknowledged.flatMap((number) => [`row ${number}`, `file ${number}`]).filter((line) => !served.has(line))
+  }
+
+  /** Checks that the shop serves all that it has acknowledged, and takes more. */
+  async check(): Promise<void> {
+    assert.deepEqual(await this.listMissing(), [])
+    await eventually('the shop to take a write', () => this.#write(), PATIENCE_MS)
+  }
+
+  async findOwner(volume: string): Promise<TestHost> {
+    const [found] = await volumesNamed(this.git.host, volume)
+    return this.git.cluster.host(found?.Node ?? assert.fail(`no volume ${volume}`))
+  }
+
+  async drain({ name }: TestHost): Promise<void> {
+    await this.run(`docker node update --availability drain ${name}`)
+    for (const volume of ['shop_db', 'shop_uploads'])
+      await eventually(`${volume} to leave ${name}`, async () => (await this.findOwner(volume)).name !== name, PATIENCE_MS)
+    await this.run(`docker node update --availability active ${name}`)
+  }
+
+  async cutPower(host: TestHost): Promise<void> {
+    const disk = this.#disks.get(host) ?? assert.fail()
+    // The processes must neither close their connections nor see the disk fail.
+    await host.host.setLink(false)
+    signal(host.host.pids(), 'SIGSTOP')
+    await disk.fail()
+    await host.host.kill()
+    await removeLeftovers(host.host.cgroup.slice(1))
+    await disk.unmounted()
+    await this.git.cluster.startAgain(host, () => disk.mount(host.host))
+    const isReady = async () => (await this.run("docker node ls --format '{{.Status}}'")) === 'Ready\nReady'
+    await eventually('both nodes to be ready', isReady, PATIENCE_MS)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.git[Symbol.asyncDispose]()
+  }
+}
