@@ -5,11 +5,12 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
 import { inTask } from '../kit/backup-cluster.ts'
-import { TestCluster, type TestHost } from '../kit/cluster.ts'
+import { ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { CREATE_TABLES, DROP_EMAIL, queryShop, shopFiles, type ShopVersion } from '../kit/migrating-shop.ts'
+import { commandsOf } from '../kit/page.ts'
 import { TestUsers } from '../kit/users.ts'
 
-const ROLL_BACK = 'essaim stack rollback --data shop'
+const ROLL_BACK = commandsOf(join(ROOT, 'docs/guides/undo.md')).get('A migration has destroyed data')![0]!
 
 let cluster: TestCluster
 let users: TestUsers

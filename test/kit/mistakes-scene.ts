@@ -51,8 +51,18 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
     stop_signal: 'SIGKILL',
   }
   const services = {
-    web: { ...web, ports: ['8080:80'], depends_on: { migrate: { condition: 'service_completed_successfully' } }, deploy },
-    migrate: { ...web, entrypoint: ['/www/cgi-bin/migrate'], restart: 'no', depends_on: { db: { condition: 'service_healthy' } } },
+    web: {
+      ...web,
+      ports: ['8080:80'],
+      depends_on: { migrate: { condition: 'service_completed_successfully' } },
+      deploy,
+    },
+    migrate: {
+      ...web,
+      entrypoint: ['/www/cgi-bin/migrate'],
+      restart: 'no',
+      depends_on: { db: { condition: 'service_healthy' } },
+    },
     db: {
       ...(buildsDatabase ? { build: 'db' } : { image: `postgres:15.${databaseVersion}` }),
       environment: { POSTGRES_PASSWORD: 'secret' },
@@ -130,7 +140,9 @@ export class MistakesScene implements AsyncDisposable {
     }
     if (this.kind.followsGit) this.git.commit('shop', files)
     else for (const [path, text] of Object.entries(files)) this.git.users.write(path, text)
-    return this.run(`essaim stack deploy ${this.kind.followsGit ? `${this.git.flags('shop')} --git-admin` : ''} ${flags} shop`)
+    return this.run(
+      `essaim stack deploy ${this.kind.followsGit ? `${this.git.flags('shop')} --git-admin` : ''} ${flags} shop`,
+    )
   }
 
   /** Returns the newest release, when it has ended. */
@@ -170,7 +182,9 @@ export class MistakesScene implements AsyncDisposable {
       return lines.includes('end') && new Set(lines)
     }
     const served = await eventually('the shop to answer', read, PATIENCE_MS)
-    return this.#acknowledged.flatMap((number) => [`row ${number}`, `file ${number}`]).filter((line) => !served.has(line))
+    return this.#acknowledged
+      .flatMap((number) => [`row ${number}`, `file ${number}`])
+      .filter((line) => !served.has(line))
   }
 
   /** Checks that the shop serves all that it has acknowledged, and takes more. */
@@ -187,7 +201,11 @@ export class MistakesScene implements AsyncDisposable {
   async drain({ name }: TestHost): Promise<void> {
     await this.run(`docker node update --availability drain ${name}`)
     for (const volume of ['shop_db', 'shop_uploads'])
-      await eventually(`${volume} to leave ${name}`, async () => (await this.findOwner(volume)).name !== name, PATIENCE_MS)
+      await eventually(
+        `${volume} to leave ${name}`,
+        async () => (await this.findOwner(volume)).name !== name,
+        PATIENCE_MS,
+      )
     await this.run(`docker node update --availability active ${name}`)
   }
 

@@ -24,7 +24,8 @@ interface Choices {
   readonly delayMs: number
 }
 
-const find = (output: string, pattern: RegExp): string => pattern.exec(output)?.[0] ?? assert.fail(`no ${String(pattern)} in:\n${output}`)
+const find = (output: string, pattern: RegExp): string =>
+  pattern.exec(output)?.[0] ?? assert.fail(`no ${String(pattern)} in:\n${output}`)
 
 /** Returns the error of a command that must fail. */
 const refusalOf = (command: Promise<string>): Promise<string> => command.then((output) => assert.fail(output), String)
@@ -37,7 +38,9 @@ async function disturb(scene: MistakesScene, { volume, trouble }: Pick<Choices, 
 /** Destroys all data in a migration, and returns the command that Essaim offers. */
 async function destroyData(scene: MistakesScene, fails: boolean): Promise<string> {
   if (!fails) await scene.deploy({ migration: DESTROY })
-  const output = await (fails ? refusalOf(scene.deploy({ migration: `${DESTROY}; false` })) : scene.run('essaim stack rollback shop'))
+  const output = await (fails
+    ? refusalOf(scene.deploy({ migration: `${DESTROY}; false` }))
+    : scene.run('essaim stack rollback shop'))
   assert.notDeepEqual(await scene.listMissing(), [])
   return find(output, /essaim stack rollback --data shop \d+/)
 }
@@ -103,7 +106,11 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
   'removed stack and volume': async (scene, { client, volume, trouble }) => {
     const owner = await scene.findOwner(volume)
     await scene.run(`${client} stack rm shop`)
-    await eventually('the removal', () => (client === 'docker' ? owner.docker('volume', 'rm', volume) : scene.run(`essaim volume rm ${volume}@${owner.name}`)))
+    await eventually('the removal', () =>
+      client === 'docker'
+        ? owner.docker('volume', 'rm', volume)
+        : scene.run(`essaim volume rm ${volume}@${owner.name}`),
+    )
     await eventually('the removed volume to be listed', () => scene.run(`essaim volume history | grep -w ${volume}`))
     if (trouble === 'power cut') await scene.cutPower(owner)
     await scene.run(`essaim volume restore ${volume}`)

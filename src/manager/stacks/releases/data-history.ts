@@ -28,7 +28,8 @@ export function listChangedData(view: ReadView, release: Release): readonly Rele
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
-    if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE) return release.steps.some(isChange)
+    if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE)
+      return release.steps.some(isChange)
     return listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
   })
 }
@@ -76,7 +77,9 @@ function describeLeftRun(run: MigrationRun): string {
 /** Returns true if the release has changed data, and has a point on a living node for all of it. */
 export function hasAllPoints(view: ReadView, release: Release): boolean {
   const changed = listChangedData(view, release)
-  return changed.length > 0 && changed.every(({ point }) => point !== undefined && !isLost(view.get('node', point.nodeId)))
+  return (
+    changed.length > 0 && changed.every(({ point }) => point !== undefined && !isLost(view.get('node', point.nodeId)))
+  )
 }
 
 export const adviseDataRollback = ({ stack, number }: Release): string =>

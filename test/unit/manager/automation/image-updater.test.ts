@@ -29,7 +29,8 @@ test('a broken image is rolled back and not tried again, not even by a new leade
 
 test('a restored cluster follows no new image until it is resumed', async () => {
   const leader = await Leader.with(OFTEN)
-  const pause = (automationPaused: boolean) => leader.store.update((view) => view.update('cluster', { ...view.cluster()!, automationPaused }))
+  const pause = (automationPaused: boolean) =>
+    leader.store.update((view) => view.update('cluster', { ...view.cluster()!, automationPaused }))
   await pause(true)
   assert.equal(await push(leader, '2'), image('1'))
   await pause(false)

@@ -19,7 +19,8 @@ for (const [constraint, hostname] of [
     const { save, store, restore } = await scene([], [volume('v', ['gone']), volume('other', [], { nodeId: hostname })])
     await save('volume-v', { origin: DataOrigin.create({ constraints: [constraint] }) })
     await store.update((view) => view.remove('volume', 'v'))
-    for (const asName of ['copy', '']) assert.equal((await restore({ repositories: ['volume-v'], asName })).hostname, hostname)
+    for (const asName of ['copy', ''])
+      assert.equal((await restore({ repositories: ['volume-v'], asName })).hostname, hostname)
   })
 
 test('the data that a failover has kept gets copies only where the volume may be', async () => {

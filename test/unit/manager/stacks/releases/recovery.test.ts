@@ -12,7 +12,9 @@ test('the history marks a release while neither a node nor a backup has its imag
   const listLost = async () => (await scene.history()).map(({ LostImages }) => LostImages)
   await scene.ask(ControlService.recordLostImages, { references: ['app:1'] })
   assert.deepEqual(await listLost(), [undefined, ['app:1']])
-  await scene.write((view) => view.create('backupRepository', BackupRepository.create({ id: 'images', backups: [{ image: 'app:1' }] })))
+  await scene.write((view) =>
+    view.create('backupRepository', BackupRepository.create({ id: 'images', backups: [{ image: 'app:1' }] })),
+  )
   assert.deepEqual(await listLost(), [undefined, undefined])
 })
 
