@@ -1216,12 +1216,12 @@ export interface GitSource {
   readonly registryAuth: { [key: string]: string };
   readonly webhookId: string;
   readonly webhookToken: string;
-  /** Counts the requests to look at the repository now. */
-  readonly looks: number;
+  /** Counts the requests to poll the repository now. */
+  readonly pollRequests: number;
   readonly previews:
     | PreviewSettings
     | undefined;
-  /** Why the last look, or the last commit status, has failed. */
+  /** Why the last poll, or the last commit status, has failed. */
   readonly error: string;
   readonly statusError: string;
   /** The stack's own branch, and those that match the pattern of the previews. */
@@ -9777,7 +9777,7 @@ function createBaseGitSource(): GitSource {
     registryAuth: {},
     webhookId: "",
     webhookToken: "",
-    looks: 0,
+    pollRequests: 0,
     previews: undefined,
     error: "",
     statusError: "",
@@ -9840,8 +9840,8 @@ export const GitSource = {
     if (message.webhookToken !== "") {
       writer.uint32(138).string(message.webhookToken);
     }
-    if (message.looks !== 0) {
-      writer.uint32(144).int64(message.looks);
+    if (message.pollRequests !== 0) {
+      writer.uint32(144).int64(message.pollRequests);
     }
     if (message.previews !== undefined) {
       PreviewSettings.encode(message.previews, writer.uint32(162).fork()).ldelim();
@@ -9998,7 +9998,7 @@ export const GitSource = {
             break;
           }
 
-          message.looks = safeInteger(reader.int64() as unknown as number);
+          message.pollRequests = safeInteger(reader.int64() as unknown as number);
           continue;
         case 20:
           if (tag !== 162) {
@@ -10081,7 +10081,7 @@ export const GitSource = {
     );
     message.webhookId = object.webhookId ?? "";
     message.webhookToken = object.webhookToken ?? "";
-    message.looks = object.looks ?? 0;
+    message.pollRequests = object.pollRequests ?? 0;
     message.previews = (object.previews !== undefined && object.previews !== null)
       ? PreviewSettings.fromPartial(object.previews)
       : undefined;

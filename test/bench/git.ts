@@ -4,7 +4,7 @@
  *
  *     npm run bench -- git [STACKS [PREVIEWS [SECONDS]]] [--json]     default: 100 stacks, 20 previews, 240 s
  *
- * SECONDS should be the pause between two looks at a repository. A second cluster runs the other measurements meanwhile.
+ * SECONDS should be the pause between two polls of a repository. A second cluster runs the other measurements meanwhile.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -54,14 +54,14 @@ async function measureIdleStacks(onIdle: () => void): Promise<readonly Row[]> {
   await delay(SETTLE_MS)
   const seen = scene.requests.length
   const share = await measureShare(seconds)
-  const looks = scene.requests.length - seen
+  const polls = scene.requests.length - seen
   for (const name of names) await scene.host.api('DELETE', `/stacks/${name}/git`)
   await delay(SETTLE_MS)
   const added = share - (await measureShare(seconds / 2))
   return [
     row(`the whole node with ${stacks} stacks without changes`, share * 100, '% of a core'),
     row('of that, above the same node without repositories', added * 100, '% of a core'),
-    row(`processor time of each of the ${looks} looks in ${seconds} s`, ((added * seconds) / looks) * 1_000, 'ms'),
+    row(`processor time of each of the ${polls} polls in ${seconds} s`, ((added * seconds) / polls) * 1_000, 'ms'),
   ]
 }
 

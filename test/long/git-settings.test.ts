@@ -34,9 +34,9 @@ test('over HTTPS, a webhook makes one request, and its old path stops working wh
   await scene.run('essaim stack update --rotate-webhook hook')
   assert.notEqual(await scene.cluster.curl(old, '-d', '{}'), 'accepted')
   await scene.callWebhook('hook')
-  const looks = () => scene.requests.slice(seen).flatMap(({ url, status }) => (status ? [] : url))
-  await eventually('two looks', async () => looks().length >= 2)
-  assert.deepEqual([...new Set(looks())], ['/hook.git/git-upload-pack'])
+  const polls = () => scene.requests.slice(seen).flatMap(({ url, status }) => (status ? [] : url))
+  await eventually('two polls', async () => polls().length >= 2)
+  assert.deepEqual([...new Set(polls())], ['/hook.git/git-upload-pack'])
 })
 
 test('a repository that has moved is still followed, and a deleted branch changes nothing', async () => {

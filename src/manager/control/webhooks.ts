@@ -45,7 +45,7 @@ export function createWebhookHandlers({ store, clock }: Pick<ControlParts, 'stor
           throw notFound('webhook-not-found', 'no such webhook')
         if (!calls.take(serviceId))
           throw resourceExhausted('webhook-rate', 'too many calls; try again in a few seconds')
-        if (source) view.update('gitSource', { ...source, looks: source.looks + 1 })
+        if (source) view.update('gitSource', { ...source, pollRequests: source.pollRequests + 1 })
         else if (service && status)
           view.update('service', { ...service, imageUpdate: { ...status, requests: status.requests + 1 } })
       })

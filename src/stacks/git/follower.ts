@@ -2,11 +2,11 @@
 import { mkdirSync, mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import pLimit, { type LimitFunction } from 'p-limit'
 import type { GitResult, GitSourceChange } from '../../../proto/gen/git.ts'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
-import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 import type { GitComponents } from './contract.ts'
@@ -16,16 +16,16 @@ import { parseToken } from './request.ts'
 import { sendStatus } from './statuses.ts'
 
 const POLL_MS = 60_000
-/** Many repositories share this time between two looks, so that they need less than 1 % of a core. */
+/** Many repositories share this time between two polls, so that they need less than 1 % of a core. */
 const HTTPS_SPACING_MS = 2_400
-/** A look over SSH starts git and ssh. So each repository beyond the first ones makes all of them wait much longer. */
+/** A poll over SSH starts git and ssh. So each repository beyond the first ones makes all of them wait much longer. */
 const SSH_SPACING_MS = 25_000
 const SSH_EACH_MINUTE = 10
 /** While a release that somebody else has started is in progress, and after a failed call to the manager. */
 const RETRY_MS = 2_000
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
 const CHECKOUTS_AT_ONCE = 2
-const LOOKS_AT_ONCE = 4
+const POLLS_AT_ONCE = 4
 const MAX_ERROR_LENGTH = 400
 
 export class Followers {
@@ -38,7 +38,7 @@ export class Followers {
       const count = [...this.#followers.values()].filter((each) => each.isSsh === isSsh).length
       return Math.max(POLL_MS, isSsh ? POLL_MS + (count - SSH_EACH_MINUTE) * SSH_SPACING_MS : count * HTTPS_SPACING_MS)
     }
-    this.#shared = { ...parts, pollMs, looks: new Lanes(LOOKS_AT_ONCE), checkouts: new Lanes(CHECKOUTS_AT_ONCE) }
+    this.#shared = { ...parts, pollMs, polls: pLimit(POLLS_AT_ONCE), checkouts: pLimit(CHECKOUTS_AT_ONCE) }
   }
 
   /** Removes the checkouts that an earlier process has left. */
@@ -67,24 +67,9 @@ export class Followers {
   }
 }
 
-/** Limits how much work runs at once. New work joins the shortest queue. */
-class Lanes {
-  readonly #lanes: readonly { readonly queue: SerialQueue; length: number }[]
-
-  constructor(count: number) {
-    this.#lanes = Array.from({ length: count }, () => ({ queue: new SerialQueue(), length: 0 }))
-  }
-
-  run<T>(work: () => Promise<T>): Promise<T> {
-    const lane = this.#lanes.reduce((a, b) => (b.length < a.length ? b : a))
-    lane.length += 1
-    return lane.queue.run(work).finally(() => (lane.length -= 1))
-  }
-}
-
 interface Shared extends GitComponents {
-  readonly looks: Lanes
-  readonly checkouts: Lanes
+  readonly polls: LimitFunction
+  readonly checkouts: LimitFunction
   pollMs(isSsh: boolean): number
 }
 
@@ -96,13 +81,13 @@ class Follower {
   readonly #parts: Shared
   readonly #loop: ReconcileLoop
   #source: GitSource
-  /** The source's counts at the last look. */
-  #looks = -1
+  /** The source's counts at the last poll. */
+  #pollRequests = -1
   #revision = -1
-  #nextLookMs = 0
-  #lastLook: object | undefined
+  #nextPollMs = 0
+  #lastPoll: object | undefined
   #isReadable = false
-  /** After a failure, these branches and the commit statuses wait for the next look. */
+  /** After a failure, these branches and the commit statuses wait for the next poll. */
   readonly #postponed = new Set<string>()
   #isForgeDown = false
   #isWaiting = false
@@ -111,7 +96,7 @@ class Follower {
     this.#parts = parts
     this.#source = source
     const pauseMs = (): number =>
-      this.#isWaiting ? RETRY_MS : Math.max(1, this.#nextLookMs - parts.clock.monotonicMs())
+      this.#isWaiting ? RETRY_MS : Math.max(1, this.#nextPollMs - parts.clock.monotonicMs())
     this.#loop = new ReconcileLoop(
       { clock: parts.clock, logger: parts.logger.child({ stack: source.id }) },
       {
@@ -148,14 +133,14 @@ class Follower {
     const branches = isCurrent ? source.branches.filter(({ stack, removing }) => stack !== '' && !removing) : []
     const unreported = branches.find((each) => each.commit !== '' && each.reported !== toReported(each))
     if (unreported && source.token !== '' && !this.#isForgeDown) return this.#report(source, unreported, signal)
-    // They come before the next look, so that a webhook that never pauses cannot keep them waiting.
+    // They come before the next poll, so that a webhook that never pauses cannot keep them waiting.
     for (const branch of branches.filter(({ name }) => !this.#postponed.has(name))) {
       if (branch.head === branch.commit || branch.outcome === 'running') continue
       if (await this.#isBusy(branch, signal)) this.#isWaiting = true
       else return this.#deploy(source, branch, signal)
     }
-    if (source.looks !== this.#looks || this.#parts.clock.monotonicMs() >= this.#nextLookMs)
-      await this.#look(source, signal)
+    if (source.pollRequests !== this.#pollRequests || this.#parts.clock.monotonicMs() >= this.#nextPollMs)
+      await this.#poll(source, signal)
   }
 
   async #isBusy({ stack }: GitBranch, signal: AbortSignal): Promise<boolean> {
@@ -163,17 +148,17 @@ class Follower {
     return (JSON.parse(json) as readonly Release[]).some((each) => isInProgress(each) && each.Origin !== 'services')
   }
 
-  async #look(source: GitSource, signal: AbortSignal): Promise<void> {
+  async #poll(source: GitSource, signal: AbortSignal): Promise<void> {
     const { clock, pollMs } = this.#parts
     const found = await this.#list(source, signal)
-    // Most looks find nothing, and then need not wake the manager.
-    const look = { found, version: source.meta?.version }
-    if (!isDeepStrictEqual(look, this.#lastLook)) await this.#record(source, found, signal)
-    this.#lastLook = look
+    // Most polls find nothing, and then need not wake the manager.
+    const poll = { found, version: source.meta?.version }
+    if (!isDeepStrictEqual(poll, this.#lastPoll)) await this.#record(source, found, signal)
+    this.#lastPoll = poll
     this.#isReadable = found.result?.$case === 'listing'
-    this.#looks = source.looks
+    this.#pollRequests = source.pollRequests
     this.#revision = source.revision
-    this.#nextLookMs = clock.monotonicMs() + pollMs(this.isSsh)
+    this.#nextPollMs = clock.monotonicMs() + pollMs(this.isSsh)
     this.#postponed.clear()
     this.#isForgeDown = false
   }
@@ -181,7 +166,7 @@ class Follower {
   async #list(source: GitSource, signal: AbortSignal): Promise<Found> {
     const listing = await askForBranches(source, signal)
     if (listing !== undefined) return { result: { $case: 'listing', value: listing }, hostKey: '' }
-    return await this.#inFolder(this.#parts.looks, { source, signal }, async (call) => {
+    return await this.#inFolder(this.#parts.polls, { source, signal }, async (call) => {
       const result = await listBranches(call).then(
         (value) => ({ $case: 'listing', value }) as const,
         (error: unknown) => toFailure(source, error),
@@ -221,8 +206,8 @@ class Follower {
     this.update((await this.#parts.control.recordGitResult({ stack: id, revision, ...found }, signal)).source)
   }
 
-  #inFolder<T>(lanes: Lanes, call: Omit<RepositoryCall, 'folder'>, work: (call: RepositoryCall) => Promise<T>) {
-    return lanes.run(async () => {
+  #inFolder<T>(limit: LimitFunction, call: Omit<RepositoryCall, 'folder'>, work: (call: RepositoryCall) => Promise<T>) {
+    return limit(async () => {
       call.signal.throwIfAborted()
       const folder = mkdtempSync(join(this.#parts.folder, 'call-'))
       try {

@@ -37,7 +37,7 @@ const TOO_LARGE = `a commit may have ${MAX_COMMIT_FILES} files, with 1 GiB in al
 const BLOCK_BYTES = 4_096
 /** The store keeps fewer. It prefers those that it knows. */
 const MAX_HEADS = 5_000
-/** Of characters, for one look. They hold up essaimd, and a deployer may choose both the pattern and the names. */
+/** Of characters, for one poll. They hold up essaimd, and a deployer may choose both the pattern and the names. */
 const MAX_COMPARISONS = 3_000_000
 
 const KNOWN_HOSTS = 'known_hosts'

@@ -4,9 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
+import type { ImageBuild } from '../../../proto/gen/objects.ts'
 import { SHIPPED_DOCKERFILE } from '../../shared/base/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
-import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { canceled, hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
@@ -34,10 +35,25 @@ interface Running {
 
 /** The attempts at one step. */
 interface Attempts {
-  failures: number
-  failedNodeIds: readonly string[]
-  /** The build of the last attempt. */
-  build?: BuildStep
+  /** This is the first step that this leader takes for the release. */
+  readonly isFirstStep: boolean
+  /** Why each has failed. */
+  readonly reasons: string[]
+  readonly failedNodeIds: Set<string>
+}
+
+type StepResult = NonNullable<ImageResult['result']>
+
+type Outcome =
+  | { readonly kind: 'result'; readonly result: StepResult }
+  /** The store has no further step, for example because the release was cancelled. */
+  | { readonly kind: 'ended' }
+
+interface FailedAttempt {
+  readonly kind: 'failure'
+  readonly error: unknown
+  /** Undefined for a delivery, and if no node was chosen. */
+  readonly build: BuildStep | undefined
 }
 
 export class ImageCoordinator {
@@ -74,79 +90,83 @@ export class ImageCoordinator {
 
   /** Rejects only when the signal aborts. */
   async #work(work: ImageWork, signal: AbortSignal): Promise<void> {
-    for (let isFirst = true; ; isFirst = false) {
-      const result = await this.#step(work, isFirst, signal)
-      if (result === undefined) return
-      await this.#record(work, result, signal)
-      if (result.$case === 'error') return
+    for (let isFirstStep = true; ; isFirstStep = false) {
+      const outcome = await this.#takeStep(work, { isFirstStep, reasons: [], failedNodeIds: new Set() }, signal)
+      if (outcome.kind === 'ended') return
+      await this.#record(work, outcome.result, signal)
+      if (outcome.result.$case !== 'built') return
     }
   }
 
-  /** Repeats the release's next step until it has a result. Returns undefined if the work has ended. */
-  async #step(work: ImageWork, isFirst: boolean, signal: AbortSignal): Promise<ImageResult['result']> {
-    const { clock, peers, logs, logger } = this.#parts
-    const attempts: Attempts = { failures: 0, failedNodeIds: [] }
-    for (let reason = ''; ;) {
-      try {
-        return await this.#attempt(work, attempts, isFirst, signal)
-      } catch (error) {
-        // If this call fails, the node ends the build after a while by itself.
-        if (hasCode(signal.reason, 'release-ended') && attempts.build?.node)
-          peers.call(attempts.build.node.id, 'build.cancel', { key: work.key }).catch(() => undefined)
-        signal.throwIfAborted()
-        const code = error instanceof EssaimError ? error.code : ''
-        if (code === 'no-other-node') attempts.failedNodeIds = []
-        // A slow leader says nothing about the release, which has its own time limit.
-        else if (code !== 'leader-late') {
-          reason = describeFailure(attempts.build, error)
-          attempts.failures += 1
-          if (attempts.build !== undefined) logs.append(work.key, `${reason}\n`)
-          if (attempts.build?.node) attempts.failedNodeIds = [...attempts.failedNodeIds, attempts.build.node.id]
-          logger.info({ release: work.releaseId, reason }, 'a step for the images of a release has failed')
-        }
-        if (FINAL_CODES.includes(code) || attempts.failures >= MAX_FAILURES) return { $case: 'error', value: reason }
-        if (attempts.build === undefined)
-          await sleep(clock, Math.min(FIRST_PAUSE_MS * 2 ** attempts.failures, LONGEST_PAUSE_MS), signal)
-      } finally {
-        if (attempts.build !== undefined) logs.spread(work.key)
-        delete attempts.build
-      }
+  /** Repeats the release's next step until it succeeds, or has failed for the last time. */
+  async #takeStep(work: ImageWork, attempts: Attempts, signal: AbortSignal): Promise<Outcome> {
+    for (;;) {
+      const attempt = await this.#attempt(work, attempts, signal)
+      if (attempt.kind !== 'failure') return attempt
+      this.#noteFailure(work, attempts, attempt)
+      const { reasons } = attempts
+      if (FINAL_CODES.some((code) => hasCode(attempt.error, code)) || reasons.length >= MAX_FAILURES)
+        return { kind: 'result', result: { $case: 'error', value: reasons.at(-1) ?? '' } }
+      // After a failed build, the next node is tried at once.
+      if (attempt.build === undefined)
+        await sleep(this.#parts.clock, Math.min(FIRST_PAUSE_MS * 2 ** reasons.length, LONGEST_PAUSE_MS), signal)
     }
   }
 
-  async #attempt(
-    work: ImageWork,
-    attempts: Attempts,
-    isFirst: boolean,
-    signal: AbortSignal,
-  ): Promise<ImageResult['result']> {
+  #noteFailure(work: ImageWork, { reasons, failedNodeIds }: Attempts, { error, build }: FailedAttempt): void {
+    // A slow leader says nothing about the release, which has its own time limit.
+    if (hasCode(error, 'leader-late')) return
+    if (hasCode(error, 'no-other-node')) {
+      failedNodeIds.clear()
+      return
+    }
+    const reason = describeFailure(build, error)
+    reasons.push(reason)
+    if (build?.node !== undefined) failedNodeIds.add(build.node.id)
+    this.#parts.logger.info({ release: work.releaseId, reason }, 'a step for the images of a release has failed')
+  }
+
+  /** Rejects only when the signal aborts. */
+  async #attempt(work: ImageWork, attempts: Attempts, signal: AbortSignal): Promise<Outcome | FailedAttempt> {
     const { control, logs } = this.#parts
-    const { step } = await control.nextImageStep({ ...work, failedNodeIds: attempts.failedNodeIds }, signal)
-    if (step === undefined) return undefined
-    if (step.$case === 'delivery') {
-      await deliver(this.#parts, step.value, signal)
-      return { $case: 'error', value: '' }
+    let build: BuildStep | undefined
+    try {
+      const { step } = await control.nextImageStep({ ...work, failedNodeIds: [...attempts.failedNodeIds] }, signal)
+      if (step === undefined) return { kind: 'ended' }
+      if (step.$case === 'delivery') {
+        await deliver(this.#parts, step.value, signal)
+        return { kind: 'result', result: { $case: 'delivered', value: true } }
+      }
+      build = step.value
+      // An earlier leader has written the start of the log.
+      if (attempts.isFirstStep && build.hasBegun) await logs.copy(work.key, signal)
+      return { kind: 'result', result: { $case: 'built', value: await this.#build(work, build, signal) } }
+    } catch (error) {
+      signal.throwIfAborted()
+      return { kind: 'failure', error, build }
     }
-    const { spec, node, hasBegun } = (attempts.build = step.value)
+  }
+
+  /** Writes the start and the failure of the build to the release's log. */
+  async #build({ releaseId, key }: ImageWork, build: BuildStep, signal: AbortSignal): Promise<ImageBuild> {
+    const { peers, logs } = this.#parts
+    const { spec, node } = build
     assert(spec !== undefined && node !== undefined)
-    // An earlier leader has written the start of the log.
-    if (isFirst && hasBegun) await logs.copy(work.key, signal)
-    logs.append(work.key, `Building ${describeImage(step.value)} on ${node.description?.hostname ?? node.id}\n`)
-    return {
-      $case: 'built',
-      value: await buildOnNode(this.#parts, {
-        ...step.value,
-        spec,
-        node,
-        releaseId: work.releaseId,
-        workKey: work.key,
-        signal,
-      }),
+    logs.append(key, `Building ${describeImage(build)} on ${node.description?.hostname ?? node.id}\n`)
+    try {
+      return await buildOnNode(this.#parts, { ...build, spec, node, releaseId, workKey: key, signal })
+    } catch (error) {
+      // If this call fails, the node ends the build after a while by itself.
+      if (hasCode(signal.reason, 'release-ended')) peers.call(node.id, 'build.cancel', { key }).catch(() => undefined)
+      if (!signal.aborted) logs.append(key, `${describeFailure(build, error)}\n`)
+      throw error
+    } finally {
+      logs.spread(key)
     }
   }
 
   /** Repeats the call until it succeeds, or the signal aborts. */
-  async #record({ releaseId, key }: ImageWork, result: ImageResult['result'], signal: AbortSignal): Promise<void> {
+  async #record({ releaseId, key }: ImageWork, result: StepResult, signal: AbortSignal): Promise<void> {
     const { control, clock, logger } = this.#parts
     for (;;) {
       try {

@@ -14,29 +14,39 @@ const FETCHES_AT_ONCE = 32
 /** A release waits so long for copies that it can do without. One node that hangs would otherwise fail every release. */
 const SPARE_COPIES_MS = 120_000
 
+/** An image, and the nodes from which it can be fetched. */
+type ImageSource = Omit<FetchOrder, 'ticket'>
+
+/** Returns '' for a reference without a digest. */
 export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
 
 /** Returns whether an error says that a node was not reached, or has not understood the call. */
-export const isOfTransport = (error: unknown): boolean =>
+const isOfTransport = (error: unknown): boolean =>
   error instanceof EssaimError &&
   ['node-unreachable', 'node-down', 'node-not-found', 'call-unknown', 'daemon-stops'].includes(error.code)
 
-/** Returns how a node gets an image from these other nodes. */
+/** Returns how a node gets an image from these other nodes. @throws the errors of a call to the leader */
 export async function toSource(
   { control }: ImageParts,
   nodeId: string,
-  image: Omit<FetchOrder, 'ticket'>,
+  image: ImageSource,
   signal: AbortSignal,
 ): Promise<FetchOrder> {
   const digest = digestIn(image.reference)
-  return { ...image, ticket: digest && (await control.issueImageTicket({ nodeId, digest }, signal)).ticket }
+  if (digest === '') return { ...image, ticket: '' }
+  const { ticket } = await control.issueImageTicket({ nodeId, digest }, signal)
+  return { ...image, ticket }
 }
 
-/** Has a node fetch an image. It has no time limit of its own: the release has one, and a stalled transfer fails. */
+/**
+ * Has a node fetch an image. It has no time limit of its own: the release has one, and a stalled transfer fails.
+ *
+ * @throws the node's error; unavailable `node-unreachable`
+ */
 export async function copyImage(
   parts: ImageParts,
   nodeId: string,
-  image: Omit<FetchOrder, 'ticket'>,
+  image: ImageSource,
   signal: AbortSignal,
 ): Promise<void> {
   await parts.peers.call(nodeId, 'images.fetch', await toSource(parts, nodeId, image, signal), {
@@ -102,49 +112,60 @@ export function chooseSources(asked: readonly string[], answers: ReadonlyMap<str
  * @throws failed-precondition `image-unavailable` if no node can get an image
  */
 export async function deliver(parts: ImageParts, { images }: DeliveryStep, signal: AbortSignal): Promise<void> {
-  const limit = pLimit(FETCHES_AT_ONCE)
-  // A node that hangs must not take all places.
-  const byNode = new KeyedQueue()
-  // Services often share an image. Each call is a new connection, so they also share the calls for it.
-  const begun = new Map<string, Promise<void>>()
-  const copyOnce = (id: string, source: Omit<FetchOrder, 'ticket'>): Promise<void> => {
-    const key = JSON.stringify([id, source.reference, source.registryAuth])
-    const copy = begun.get(key) ?? byNode.run(id, () => limit(() => copyImage(parts, id, source, signal)))
-    begun.set(key, copy)
+  const delivery = new Delivery(parts, signal)
+  const usesByImage = Map.groupBy(images, ({ reference }) => reference)
+  await Promise.all([...usesByImage].map(([reference, uses]) => delivery.deliverImage(reference, uses)))
+}
+
+class Delivery {
+  readonly #parts: ImageParts
+  readonly #signal: AbortSignal
+  readonly #limit = pLimit(FETCHES_AT_ONCE)
+  /** A node that hangs must not take all places. */
+  readonly #byNode = new KeyedQueue()
+  /** Services often share an image. Each call is a new connection, so they also share the calls for it. */
+  readonly #copies = new Map<string, Promise<void>>()
+
+  constructor(parts: ImageParts, signal: AbortSignal) {
+    this.#parts = parts
+    this.#signal = signal
+  }
+
+  /** @param uses one for each service that gets the image */
+  async deliverImage(reference: string, uses: readonly DeliveryStep_Image[]): Promise<void> {
+    const asked = new Set([...uses.flatMap(({ nodeIds }) => nodeIds), ...this.#parts.peers.managers()])
+    const hasImage = await locateImage(this.#parts, reference, [...asked], this.#signal)
+    await Promise.all(uses.map((use) => this.#deliverToService(use, hasImage)))
+  }
+
+  /** Waits without a limit until one node of the service has the image, and then for a while for the others. */
+  async #deliverToService(use: DeliveryStep_Image, hasImage: ReadonlyMap<string, boolean>): Promise<void> {
+    const { reference, registryAuth, nodeIds, count } = use
+    const source = { reference, registryAuth, nodeIds: chooseSources(this.#parts.peers.managers(), hasImage) }
+    const targets = nodeIds.filter((id) => hasImage.has(id)).slice(0, count)
+    const copies = targets.filter((id) => hasImage.get(id) === false).map((id) => this.#copy(id, source))
+    if (!nodeIds.some((id) => hasImage.get(id))) await this.#awaitFirstCopy(reference, copies)
+    await waitForSpareCopies(this.#parts, Promise.allSettled(copies))
+  }
+
+  /** Nodes that were not reached say nothing about the image, so their failures do not count. */
+  async #awaitFirstCopy(reference: string, copies: readonly Promise<void>[]): Promise<void> {
+    try {
+      await Promise.any(copies)
+    } catch (error) {
+      this.#signal.throwIfAborted()
+      const cause: unknown = (error as AggregateError).errors.find((each) => !isOfTransport(each))
+      if (cause === undefined) return
+      const [name = ''] = reference.split('@')
+      throw failedPrecondition('image-unavailable', `no node can get the image ${name}: ${messageOf(cause)}`)
+    }
+  }
+
+  #copy(nodeId: string, source: ImageSource): Promise<void> {
+    const key = JSON.stringify([nodeId, source.reference, source.registryAuth])
+    const start = (): Promise<void> => this.#limit(() => copyImage(this.#parts, nodeId, source, this.#signal))
+    const copy = this.#copies.get(key) ?? this.#byNode.run(nodeId, start)
+    this.#copies.set(key, copy)
     return copy
   }
-  const deliverOne = async (
-    { reference, registryAuth, nodeIds, count }: DeliveryStep_Image,
-    answers: ReadonlyMap<string, boolean>,
-  ): Promise<void> => {
-    const holders = holdersIn(answers)
-    const source = { reference, registryAuth, nodeIds: chooseSources(parts.peers.managers(), answers) }
-    const targets = nodeIds
-      .filter((id) => answers.has(id))
-      .slice(0, count)
-      .filter((id) => !holders.includes(id))
-    const copies = targets.map((id) => copyOnce(id, source))
-    const all = Promise.allSettled(copies)
-    const hasOne =
-      nodeIds.some((id) => holders.includes(id)) ||
-      (await Promise.any(copies).then(
-        () => true,
-        () => false,
-      ))
-    signal.throwIfAborted()
-    if (hasOne) return waitForSpareCopies(parts, all)
-    const errors = (await all).flatMap((result): unknown[] => (result.status === 'rejected' ? [result.reason] : []))
-    const cause = errors.find((error) => !isOfTransport(error))
-    if (cause !== undefined)
-      throw failedPrecondition(
-        'image-unavailable',
-        `no node can get the image ${reference.split('@')[0] ?? ''}: ${messageOf(cause)}`,
-      )
-  }
-  const deliveries = [...Map.groupBy(images, ({ reference }) => reference)].map(async ([reference, uses]) => {
-    const asked = new Set([...uses.flatMap(({ nodeIds }) => nodeIds), ...parts.peers.managers()])
-    const answers = await locateImage(parts, reference, [...asked], signal)
-    await Promise.all(uses.map((use) => deliverOne(use, answers)))
-  })
-  await Promise.all(deliveries)
 }

@@ -53,7 +53,7 @@ export class ProjectTrees {
     return this.#store.of(stack).has(tree)
   }
 
-  /** Serves `files.send`. */
+  /** Serves `files.send`. @throws the receiver's error; data-loss `object-damaged`; unavailable `node-unreachable` */
   async send({ stack, tree, nodeId }: RequestOf<'files.send'>, signal: AbortSignal): Promise<void> {
     await sendTree(this.#store.of(stack), async (pack) => {
       const socket = await this.#components.peers.stream(nodeId, 'files.receive', { stack, tree }, { signal })
@@ -82,14 +82,20 @@ export class ProjectTrees {
     const { peers } = this.#components
     const options = { signal, timeoutMs: FIND_TIMEOUT_MS }
     if (await peers.call(nodeId, 'files.has', tree, options)) return
-    const holderId = (await this.has(tree))
-      ? this.#components.nodeId()
-      : (await peers.askAll('files.has', tree, { ...options, onlyManagers: true })).find(({ reply }) => reply)?.nodeId
+    const holderId = await this.#findHolder(tree, signal)
     if (holderId === undefined)
       throw failedPrecondition(
         'files-missing',
         'no manager that answers has the uploaded files of this user; deploy again from the folder of the project',
       )
     await peers.call(holderId, 'files.send', { ...tree, nodeId }, { signal, timeoutMs: SEND_TIMEOUT_MS })
+  }
+
+  /** Returns the id of a manager that has the tree, if possible of this one. */
+  async #findHolder(tree: Tree, signal: AbortSignal): Promise<string | undefined> {
+    const { peers, nodeId } = this.#components
+    if (await this.has(tree)) return nodeId()
+    const answers = await peers.askAll('files.has', tree, { signal, timeoutMs: FIND_TIMEOUT_MS, onlyManagers: true })
+    return answers.find(({ reply }) => reply === true)?.nodeId
   }
 }

@@ -1,5 +1,6 @@
 /** Decides which nodes keep the images of releases, and which built images can go. Pure. */
 import { toBuiltTag } from '../../shared/base/built-images.ts'
+import { sortByPreference } from '../../shared/base/preference.ts'
 
 export interface ImageInventory {
   readonly nodeId: string
@@ -39,20 +40,21 @@ export function planKeepers(
   candidateIds: readonly string[],
   runnerIds: readonly string[] = [],
 ): KeepPlan {
-  const digest = reference.split('@')[1] ?? ''
-  const rank = ({ pulled, kept, isManager }: ImageInventory): number =>
-    4 * Number(!isOwn && pulled.has(digest)) + 2 * Number(isManager) + Number(kept.has(digest))
-  const isOwn = hasNoRegistry(reference)
-  const holders = nodes.filter(({ digests }) => digests.has(digest)).sort((a, b) => rank(b) - rank(a))
-  const isPulled = !isOwn && holders[0]?.pulled.has(digest) === true
-  const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
-  if (holders.length === 0) return { reference, keeperIds, newKeeperIds: [] }
-  const others = (isPulled ? runnerIds : candidateIds).flatMap(
-    (id) => nodes.find((node) => node.nodeId === id && !holders.includes(node)) ?? [],
+  const [, digest = ''] = reference.split('@')
+  const hasPulled = ({ pulled }: ImageInventory): boolean => !hasNoRegistry(reference) && pulled.has(digest)
+  const holders = sortByPreference(
+    nodes.filter(({ digests }) => digests.has(digest)),
+    [hasPulled, ({ isManager }) => isManager, ({ kept }) => kept.has(digest)],
   )
-  const lacksManager = isOwn && !holders[0]?.isManager && others[0]?.isManager === true
-  const missing = Math.max(COPIES - keeperIds.length, Number(lacksManager))
-  return { reference, keeperIds, newKeeperIds: others.slice(0, missing).map(({ nodeId }) => nodeId) }
+  const [best] = holders
+  if (best === undefined) return { reference, keeperIds: [], newKeeperIds: [] }
+  const keeperIds = holders.slice(0, COPIES).map(({ nodeId }) => nodeId)
+  const takers = (hasPulled(best) ? runnerIds : candidateIds)
+    .flatMap((id) => nodes.find(({ nodeId }) => nodeId === id) ?? [])
+    .filter((node) => !holders.includes(node))
+  const needsManager = hasNoRegistry(reference) && !best.isManager && takers[0]?.isManager === true
+  const missing = Math.max(COPIES - keeperIds.length, needsManager ? 1 : 0)
+  return { reference, keeperIds, newKeeperIds: takers.slice(0, missing).map(({ nodeId }) => nodeId) }
 }
 
 /**
@@ -61,20 +63,22 @@ export function planKeepers(
  * @param needed the images of releases and services
  * @param building the placeholders of the builds that have not ended
  */
-export function findObsolete(names: readonly string[], needed: readonly string[], building: readonly string[]) {
-  const repositoryOf = (name: string): string => name.split(/[:@]/)[0] ?? ''
-  const repositories = new Set(needed.map(repositoryOf))
-  const kept = new Set(
-    needed.flatMap((reference) => {
-      const repository = repositoryOf(reference)
-      const digest = reference.split('@')[1] ?? ''
-      return [toBuiltTag(repository, digest), `${repository}@${digest}`]
-    }),
-  )
-  const isCache = (name: string): boolean => /:(cache|failed)-/.test(name)
-  return names.filter(
-    (name) =>
-      !building.includes(repositoryOf(name)) &&
-      !(isCache(name) ? repositories.has(repositoryOf(name)) : kept.has(name)),
-  )
+export function findObsolete(names: readonly string[], needed: readonly string[], building: readonly string[]): readonly string[] {
+  const neededNames = new Set(needed.flatMap(listLocalNames))
+  const neededRepositories = new Set(needed.map(repositoryOf))
+  const isNeeded = (name: string): boolean => {
+    if (building.includes(repositoryOf(name))) return true
+    // The stages of the last build are the cache of the next one.
+    if (/:(cache|failed)-/.test(name)) return neededRepositories.has(repositoryOf(name))
+    return neededNames.has(name)
+  }
+  return names.filter((name) => !isNeeded(name))
+}
+
+const repositoryOf = (name: string): string => name.replace(/[:@].*/, '')
+
+/** The node that has built an image has it under its tag, and the others under its digest. */
+function listLocalNames(reference: string): readonly string[] {
+  const [, digest = ''] = reference.split('@')
+  return [toBuiltTag(repositoryOf(reference), digest), `${repositoryOf(reference)}@${digest}`]
 }

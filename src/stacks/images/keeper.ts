@@ -24,26 +24,16 @@ export class Keeper {
     this.#parts = parts
   }
 
+  /** A node that fails is left to the next round. @throws the errors of a call to the leader */
   async round(signal: AbortSignal): Promise<void> {
     const { control } = this.#parts
     // The nodes are asked first. So the store's list knows every build whose result they report.
     const nodes = await this.#askNodes(signal)
     const kept = await control.listKeptImages({}, signal)
-    const references = new Map(kept.references.toReversed().map((reference) => [digestIn(reference), reference]))
-    const plans = [...references.values()]
-      .reverse()
-      .map((reference) =>
-        planKeepers(
-          reference,
-          nodes,
-          [...kept.keeperIds, ...(kept.workers[reference]?.ids ?? [])],
-          kept.runners[reference]?.ids,
-        ),
-      )
+    const plans = planAll(kept, nodes)
     const orders = nodes.map(async (node) => {
       const order = toOrder(node, plans, kept)
-      const isConcerned = node.hasFiles || node.kept.size + order.digests.length + order.obsolete.length > 0
-      if (isConcerned || node.isManager) await this.#order(node.nodeId, order, signal)
+      if (needsOrder(node, order)) await this.#order(node.nodeId, order, signal)
     })
     await Promise.all(orders)
     await this.#recordLosses(kept.references, nodes, signal)
@@ -92,6 +82,20 @@ export class Keeper {
       )
     }
   }
+}
+
+/** Plans each digest once, under the name that it has in the newest release. */
+function planAll(kept: KeptImages, nodes: readonly Inventory[]): readonly KeepPlan[] {
+  const namesByDigest = Map.groupBy(kept.references, digestIn)
+  return [...namesByDigest.values()].map(([reference = '']) => {
+    const workerIds = kept.workers[reference]?.ids ?? []
+    return planKeepers(reference, nodes, [...kept.keeperIds, ...workerIds], kept.runners[reference]?.ids)
+  })
+}
+
+/** Most workers of a large cluster keep nothing for releases, and need no connection. */
+function needsOrder({ isManager, hasFiles, kept }: Inventory, { digests, obsolete }: KeepOrder): boolean {
+  return isManager || hasFiles || kept.size > 0 || digests.length > 0 || obsolete.length > 0
 }
 
 function toOrder({ nodeId, builtTags }: Inventory, plans: readonly KeepPlan[], kept: KeptImages): KeepOrder {

@@ -21,11 +21,8 @@ export function fetchImage(
   { reference, registryAuth, ticket, nodeIds }: FetchOrder,
   options: { readonly signal?: AbortSignal; readonly platform?: string },
 ): Promise<ResolvedImage> {
-  const peers = () =>
-    blobSources(
-      nodeIds.filter((id) => id !== nodeId()),
-      ticket,
-    )
+  const otherIds = nodeIds.filter((id) => id !== nodeId())
+  const peers = () => blobSources(otherIds, ticket)
   return withRoom(() =>
     images.ensure(reference, { ...options, policy: 'missing', auth: parseRegistryAuth(registryAuth), peers }),
   )

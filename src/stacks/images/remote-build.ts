@@ -102,8 +102,9 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
 async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
   const { deployer, knownBases, spec, signal } = build
   const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
-  const present = spec.pull ? undefined : ((await names.findOnManagers(deployer, name, signal)) ?? known)
-  return present ?? (await names.findInRegistry(deployer, name, login, signal))
+  if (spec.pull) return await names.findInRegistry(deployer, name, login, signal)
+  const loaded = await names.findOnManagers(deployer, name, signal)
+  return loaded ?? known ?? (await names.findInRegistry(deployer, name, login, signal))
 }
 
 function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
@@ -171,7 +172,9 @@ async function makeSecondCopy(parts: ImageParts, { node, keeperIds, signal }: Re
     }
   }
   if (failure === undefined) return
-  if (node.role !== NodeRole.MANAGER || (await askWhoHas(parts, reference, [node.id], signal)).get(node.id) !== true)
+  const hasImage = await askWhoHas(parts, reference, [node.id], signal)
+  const isOnManager = node.role === NodeRole.MANAGER && hasImage.get(node.id) === true
+  if (!isOnManager)
     throw unavailable('node-failed', `cannot copy the image to a second node: ${messageOf(failure)}`)
   parts.logger.warn({ image: reference, reason: messageOf(failure) }, 'cannot copy a built image to a second node yet')
 }

@@ -23,7 +23,8 @@ class StagePrinter extends Printer {
 
   /** A stage's first image is its base, which is no result of this build. */
   get stageImages(): readonly string[] {
-    return [...new Set(this.#stages.flatMap((images) => images.slice(1).slice(-1)))].filter((id) => id !== '')
+    const results = this.#stages.map(([_base, ...steps]) => steps.at(-1) ?? '')
+    return [...new Set(results)].filter((id) => id !== '')
   }
 
   override stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T> {
@@ -48,7 +49,12 @@ export interface OrderedBuild {
   readonly signal: AbortSignal
 }
 
-/** Builds and tags the image. The stages get tags too, by which the next build removes them. */
+/**
+ * Builds and tags the image. The stages get tags too, by which the next build removes them.
+ *
+ * @throws failed-precondition `command-failed`; resource-exhausted `no-space`, `build-too-large`; deadline-exceeded
+ * `build-timeout`; data-loss `object-damaged`; permission-denied `unknown-image`; the errors of the Dockerfile
+ */
 export async function runBuild(
   parts: ImageParts,
   run: OrderedBuild,

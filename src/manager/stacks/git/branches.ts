@@ -7,6 +7,7 @@ import { listKnownStacks } from '../../../shared/access/index.ts'
 import { MAX_BRANCHES } from '../../../shared/api-types/git.ts'
 import { conflict } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
+import { sortByPreference } from '../../../shared/base/preference.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { writeAccounts } from './previews.ts'
 import { judgeRelease } from './rights.ts'
@@ -19,6 +20,7 @@ const MAX_WARNING_LENGTH = 300
 
 export const isPreview = ({ id }: GitSource, { stack }: GitBranch): boolean => stack !== id && stack !== ''
 
+/** Returns true if the branch has a new commit, but no preview yet. */
 export const isWaiting = ({ stack, head, commit }: GitBranch): boolean => stack === '' && head !== commit
 
 /** Gives free places to the branches that wait, and stores the source if it has changed. */
@@ -26,65 +28,85 @@ export function writeSource(view: WriteView, source: GitSource): void {
   const stored = view.get('gitSource', source.id)
   const next = withPreviews(view, source)
   writeAccounts(view, next)
-  if (next.url === '' && next.branches.length === 0) view.remove('gitSource', source.id)
-  else if (!isDeepStrictEqual(stored, next)) view[stored ? 'update' : 'create']('gitSource', next)
+  const isGone = next.url === '' && next.branches.length === 0
+  if (isGone) view.remove('gitSource', source.id)
+  else if (stored === undefined) view.create('gitSource', next)
+  else if (!isDeepStrictEqual(stored, next)) view.update('gitSource', next)
 }
 
-export function withBranch(source: GitSource, name: string, fields: Partial<GitBranch>): GitSource {
+function withBranch(source: GitSource, name: string, fields: Partial<GitBranch>): GitSource {
   return { ...source, branches: source.branches.map((each) => (each.name === name ? { ...each, ...fields } : each)) }
 }
 
 function withPreviews(view: ReadView, source: GitSource): GitSource {
-  const { id, previews, url } = source
-  const pattern = previews && new Glob(previews.pattern, { slashes: true })
-  const isWanted = ({ name, head }: GitBranch): boolean =>
-    head !== '' && name !== source.branch && pattern?.matches(name) === true
-  const branches = source.branches.flatMap((branch) => {
-    if (branch.stack === id) return url !== '' && branch.name === source.branch ? branch : []
-    if (isWanted(branch)) return branch
-    // Its name is free at once: the stack itself may follow that branch now.
-    return branch.stack === ''
-      ? []
-      : { ...branch, name: `:${branch.stack}`, head: '', removing: true, error: '', warnings: [] }
-  })
-  const count = branches.filter((each) => isPreview(source, each) && !each.removing).length
-  const waiting = branches.filter(isWaiting).sort((a, b) => Number(b.pushed) - Number(a.pushed))
-  for (const branch of waiting.slice(0, Math.max(0, (previews?.limit ?? 0) - count))) {
-    branches[branches.indexOf(branch)] = {
-      ...GitBranch.create({ name: branch.name, head: branch.head }),
-      ...chooseNames(view, source, branch, branches),
-    }
+  const branches = listKeptBranches(source)
+  const previews = branches.filter((each) => isPreview(source, each) && !each.removing)
+  const freePlaces = Math.max(0, (source.previews?.limit ?? 0) - previews.length)
+  const waiting = sortByPreference(branches.filter(isWaiting), [({ pushed }) => pushed])
+  for (const branch of waiting.slice(0, freePlaces)) {
+    const { stack, label } = chooseNames(view, source, branch, branches)
+    branches[branches.indexOf(branch)] = GitBranch.create({ name: branch.name, head: branch.head, stack, label })
   }
   return { ...source, branches }
 }
 
+/** Drops the branches that are gone, or that the settings no longer name. One with a preview stays until that is removed. */
+function listKeptBranches(source: GitSource): GitBranch[] {
+  const pattern = source.previews && new Glob(source.previews.pattern, { slashes: true })
+  const isWanted = ({ name, head, stack }: GitBranch): boolean => {
+    if (stack === source.id) return source.url !== '' && name === source.branch
+    return head !== '' && name !== source.branch && pattern?.matches(name) === true
+  }
+  return source.branches.flatMap((branch) => {
+    if (isWanted(branch)) return [branch]
+    if (!isPreview(source, branch)) return []
+    // It gets a name that git forbids, because the stack itself may follow that branch now.
+    return [{ ...branch, name: `:${branch.stack}`, head: '', removing: true, error: '', warnings: [] }]
+  })
+}
+
 /** A preview is removed with its volumes, so it must never get the name of a stack that exists. */
-function chooseNames(view: ReadView, { id, previews }: GitSource, { name }: GitBranch, others: readonly GitBranch[]) {
-  const prefix = /^[^*?[\\]*[/_-]/.exec(previews?.pattern ?? '')?.[0] ?? ''
-  const words = name.slice(prefix.length).normalize('NFKD').replaceAll(/\p{M}/gu, '').toLowerCase()
-  const base =
-    words
-      .replaceAll(/[^a-z\d]+/g, '-')
-      .slice(0, MAX_LABEL_LENGTH)
-      .replaceAll(/^-|-$/g, '') || 'branch'
-  const known = [...listKnownStacks(view), ...others.map(({ stack }) => stack)].map((each) => each.toLowerCase())
+function chooseNames(view: ReadView, { id, previews }: GitSource, { name }: GitBranch, others: readonly GitBranch[]): Pick<GitBranch, 'stack' | 'label'> {
+  const base = toHostLabel(name, previews?.pattern ?? '')
+  const stacks = [...listKnownStacks(view), ...others.map(({ stack }) => stack)]
+  const prefixes = stacks.map((stack) => `${stack.toLowerCase()}_`)
   for (let number = 1; ; number += 1) {
     const label = number === 1 ? base : `${base}-${number}`
     const stack = `${id}-preview-${label}`
-    if (!known.some((other) => `${other}_`.startsWith(`${stack.toLowerCase()}_`))) return { stack, label }
+    const isTaken = prefixes.some((prefix) => prefix.startsWith(`${stack.toLowerCase()}_`))
+    if (!isTaken) return { stack, label }
   }
 }
 
+/** Returns `cafe-menu` for the branch `preview/Café_Menu` and the pattern `preview/*`. */
+function toHostLabel(branch: string, pattern: string): string {
+  const commonStart = /^[^*?[\\]*[/_-]/.exec(pattern)?.[0] ?? ''
+  const withoutAccents = branch.slice(commonStart.length).normalize('NFKD').replaceAll(/\p{M}/gu, '')
+  const words = withoutAccents.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
+  return words.slice(0, MAX_LABEL_LENGTH).replaceAll(/^-|-$/g, '') || 'branch'
+}
+
+/** Stores what the leader's essaimd has found. Ignores a result that belongs to earlier settings. */
 export function recordResult(view: WriteView, { stack, revision, result, hostKey }: GitResult, nowMs: number): void {
   const stored = view.get('gitSource', stack)
   if (stored?.revision !== revision || result === undefined) return
-  const source = { ...stored, hostKey: stored.hostKey || (parseHostKey(hostKey) ?? '') }
-  if (result.$case === 'error') writeSource(view, { ...source, error: result.value })
-  else if (result.$case === 'listing') writeSource(view, withListing(source, result.value))
-  else if (result.$case === 'commit') writeSource(view, withCommit(source, result.value, nowMs))
-  else {
-    const { branch, reported, error } = result.value
-    writeSource(view, { ...withBranch(source, branch, { reported }), statusError: error })
+  // The first key that the server shows is pinned.
+  const source = stored.hostKey === '' ? { ...stored, hostKey: parseHostKey(hostKey) ?? '' } : stored
+  writeSource(view, withResult(source, result, nowMs))
+}
+
+function withResult(source: GitSource, result: NonNullable<GitResult['result']>, nowMs: number): GitSource {
+  switch (result.$case) {
+    case 'error':
+      return { ...source, error: result.value }
+    case 'listing':
+      return withListing(source, result.value)
+    case 'commit':
+      return withCommit(source, result.value, nowMs)
+    case 'report': {
+      const { branch, reported, error } = result.value
+      return { ...withBranch(source, branch, { reported }), statusError: error }
+    }
   }
 }
 
@@ -92,27 +114,27 @@ function withListing(source: GitSource, listing: GitListing): GitSource {
   const heads = new Map(Object.entries(listing.heads))
   const known = source.branches.map((each) => {
     const head = heads.get(each.name) ?? ''
-    return { ...each, head, pushed: each.pushed || (source.listed && head !== each.head) }
+    const isNewPush = source.listed && head !== each.head
+    return { ...each, head, pushed: each.pushed || isNewPush }
   })
   const added = [...heads]
     .filter(([name]) => known.every((each) => each.name !== name))
     .map(([name, head]) =>
       GitBranch.create({ name, head, stack: name === listing.branch ? source.id : '', pushed: source.listed }),
     )
-  const all = [...known, ...added].sort((a, b) => Number(b.stack === source.id) - Number(a.stack === source.id))
+  const all = sortByPreference([...known, ...added], [({ stack }) => stack === source.id])
   const branches = all.slice(0, Math.max(MAX_BRANCHES, known.length))
   return { ...source, branch: listing.branch, error: '', listed: true, branches }
 }
 
 function withCommit(source: GitSource, handled: GitBranch, handledAtMs: number): GitSource {
   const { name, stack, commit, subject, outcome, error, warnings, release, digest, url } = handled
-  const branch = source.branches.find((each) => each.name === name && each.stack === stack && !each.removing)
-  if (branch === undefined) return source
-  return withBranch(source, name, {
-    ...{ commit, subject, outcome, error, handledAtMs, head: commit, confirmed: [] },
-    ...(outcome !== 'unchanged' && { warnings, digest }),
-    ...(outcome === 'running' && { release, url }),
-  })
+  const isFollowed = source.branches.some((each) => each.name === name && each.stack === stack && !each.removing)
+  if (!isFollowed) return source
+  const fields = { commit, subject, outcome, error, handledAtMs, head: commit, confirmed: [] }
+  if (outcome === 'unchanged') return withBranch(source, name, fields)
+  if (outcome === 'running') return withBranch(source, name, { ...fields, warnings, digest, release, url })
+  return withBranch(source, name, { ...fields, warnings, digest })
 }
 
 /**
@@ -124,24 +146,23 @@ export function recordRelease(
   view: WriteView,
   { stack, revision, branch }: GitCommit,
   release: Release,
-  ofPlan: readonly string[],
+  planWarnings: readonly string[],
 ): void {
   const source = view.get('gitSource', stack)
-  const isCurrent =
-    source?.branches.some((each) => each.stack === branch?.stack && each.commit !== branch.commit && !each.removing) ===
-    true
-  if (source?.revision !== revision || branch === undefined || !isCurrent)
+  const awaitsCommit = (stored: GitBranch): boolean => stored.stack === branch?.stack && stored.commit !== branch.commit && !stored.removing
+  if (source?.revision !== revision || branch === undefined || !source.branches.some(awaitsCommit))
     throw conflict('git-changed', `the repository of ${stack} has other settings by now`)
   judgeRelease(view, source, branch.stack)
   const url = withPort(view, branch.url)
   const warnings = [
     ...branch.warnings,
-    ...ofPlan.slice(0, MAX_WARNINGS).map((text) => text.slice(0, MAX_WARNING_LENGTH).toWellFormed()),
+    ...planWarnings.slice(0, MAX_WARNINGS).map((text) => text.slice(0, MAX_WARNING_LENGTH).toWellFormed()),
   ]
   const handled = { ...branch, outcome: 'running', release: release.number, url, warnings }
   writeSource(view, withCommit(source, handled, release.createdAtMs))
 }
 
+/** Adds the port of the cluster's HTTP ingress to the address of a site. */
 function withPort(view: ReadView, text: string): string {
   const url = URL.parse(text)
   const http = view.cluster()?.http

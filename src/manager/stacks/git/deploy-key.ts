@@ -19,7 +19,9 @@ export function createDeployKey(comment: string): { readonly privateKey: string;
   const publicKey = toStrings(TYPE, point)
   // It starts with two equal numbers, by which a reader checks a password, and is padded to a multiple of 8 bytes.
   const secret = Buffer.concat([Buffer.alloc(8), toStrings(TYPE, point, Buffer.concat([seed, point]), '')])
-  const padded = Buffer.concat([secret, Buffer.from([1, 2, 3, 4, 5, 6, 7].slice(0, (8 - (secret.length % 8)) % 8))])
+  const missingBytes = (8 - (secret.length % 8)) % 8
+  const padding = Buffer.from([1, 2, 3, 4, 5, 6, 7]).subarray(0, missingBytes)
+  const padded = Buffer.concat([secret, padding])
   const header = [Buffer.from('openssh-key-v1\0'), toStrings('none', 'none', ''), toNumber(1)]
   const lines = Buffer.concat([...header, toStrings(publicKey, padded)])
     .toString('base64')

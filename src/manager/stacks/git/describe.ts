@@ -1,5 +1,5 @@
 /** Says how a stack stands with its repository, for the Engine API and for `essaim status`. */
-import type { GitBranch, GitSource, Service } from '../../../../proto/gen/objects.ts'
+import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { CommitOutcome, FollowedBranch, StackGit } from '../../../shared/api-types/git.ts'
 import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
@@ -31,8 +31,7 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
     Drift: findDrift(view, source),
     ...(previews && {
       Previews: {
-        ...{ Pattern: previews.pattern, Domain: previews.domain, Limit: previews.limit },
-        ...{ SleepMs: previews.sleepMs, ExpireMs: previews.expireMs, DataFrom: previews.dataFrom },
+Pattern: previews.pattern, Domain: previews.domain, Limit: previews.limit, SleepMs: previews.sleepMs, ExpireMs: previews.expireMs, DataFrom: previews.dataFrom,
         MemoryBytes: previews.memoryBytes,
       },
     }),
@@ -80,13 +79,18 @@ function findDrift(view: ReadView, { id, branches }: GitSource): readonly string
     return [...new Set(names)].filter((name) => name !== '' && current.get(name)?.imageUpdate === undefined).sort()
   }
   const left = new Map(contentOf(view, release).services.map((entry) => [entry.name, specLeftBy(release, entry)]))
-  return [...new Set([...left.keys(), ...current.keys()])].sort().filter((name) => {
-    const service = current.get(name)
-    const spec = left.get(name)
-    if (service?.spec === undefined || spec === undefined) return service?.spec !== spec && !runsOnce(service?.spec)
-    const image = containerOf(service.imageUpdate ? service.spec : spec)?.image ?? ''
-    return !isSameVersion(withContainer(spec, { image }), service.spec) || replicasOf(spec) !== replicasOf(service.spec)
-  })
+  const names = new Set([...left.keys(), ...current.keys()])
+  return [...names].filter((name) => hasDrifted(current.get(name), left.get(name))).sort()
+}
+
+/** @param deployed undefined if the release has left no such service */
+function hasDrifted(service: Service | undefined, deployed: ServiceSpec | undefined): boolean {
+  if (service?.spec === undefined) return deployed !== undefined
+  // A job that somebody has run by hand does not change what the stack serves.
+  if (deployed === undefined) return !runsOnce(service.spec)
+  const image = containerOf(service.spec)?.image ?? ''
+  const expected = service.imageUpdate === undefined ? deployed : withContainer(deployed, { image })
+  return !isSameVersion(expected, service.spec) || replicasOf(expected) !== replicasOf(service.spec)
 }
 
 export function listGitFacts(view: ReadView): readonly GitFacts[] {

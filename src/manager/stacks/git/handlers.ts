@@ -36,8 +36,10 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       return { json: JSON.stringify(toGitJson(view, source, user === undefined || mayDeploy(user, source.id))) }
     })
   return {
+    /** @throws not-found `no-repository`; permission-denied `user-removed` */
     getStackGit: async ({ stack }: GitRequest, call: CallContext): Promise<ReleaseReply> => show(stack, call),
 
+    /** @throws the errors of `applySettings`; resource-exhausted `bad-repository` */
     async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
       // Only this call needs the schema library in the manager's process.
       const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
@@ -46,23 +48,13 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       return show(stack, call)
     },
 
+    /** @throws not-found `no-repository`; permission-denied `not-granted` */
     async removeStackGit({ stack }: GitRequest, call: CallContext): Promise<Empty> {
-      await store.update((view) => {
-        const user = userOf(view, call)
-        const source = findSource(view, user, stack)
-        const { id, meta, revision, branches } = source
-        requireDeployer(user, id)
-        if (id === stack) {
-          writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
-          return
-        }
-        const expire = (branch: GitBranch): GitBranch =>
-          branch.stack === stack ? { ...branch, commit: branch.head, removing: true } : branch
-        writeSource(view, { ...source, branches: branches.map(expire) })
-      })
+      await store.update((view) => remove(view, userOf(view, call), stack))
       return {}
     },
 
+    /** Sends every source, and then each one that changes. A removed one has only its `stack`. */
     async watchGitSources(_: Empty, replies: MessageSink<GitSourceChange>, { signal }: CallContext): Promise<void> {
       await untilResumed(store, signal)
       const { initial, watch } = store.watch((view) => [...view.list('gitSource')], { kinds: ['gitSource'] })
@@ -137,21 +129,41 @@ function update(
   const next = applySettings({ view, random, user }, current, change)
   if (GitSource.encode({ ...next, branches: [] }).finish().length > MAX_SETTINGS_BYTES)
     throw resourceExhausted('bad-repository', 'the settings of a repository may have 64 KiB')
-  const differs = (...keys: readonly (keyof GitSource)[]): boolean =>
-    keys.some((key) => !isDeepStrictEqual(current[key], next[key]))
-  const shapesPreviews = (['domain', 'sleepMs', 'memoryBytes'] as const).some(
-    (key) => current.previews?.[key] !== next.previews?.[key],
-  )
-  const isOutdated = (branch: GitBranch): boolean =>
-    branch.stack !== '' &&
-    (differs('url', 'files') || (isPreview(next, branch) ? shapesPreviews : differs('adminRights')))
   const branches = next.branches.map((branch) => {
     if (change.Redeploy === true && branch.stack === stack)
       return { ...branch, commit: '', digest: '', reported: '', confirmed: change.Confirmed ?? [] }
     // A deployer's answers must not count for a release with an admin's rights.
-    return isOutdated(branch) && !branch.removing ? { ...branch, commit: '', confirmed: [] } : branch
+    return isOutdated(branch, current, next) ? { ...branch, commit: '', confirmed: [] } : branch
   })
-  const counts = { revision: current.revision + 1, looks: current.looks + 1 }
-  const listed = next.listed && current.previews?.pattern === next.previews?.pattern
-  writeSource(view, { ...next, ...counts, listed, branches, error: '', statusError: '' })
+  writeSource(view, {
+    ...next,
+    branches,
+    revision: current.revision + 1,
+    pollRequests: current.pollRequests + 1,
+    listed: next.listed && current.previews?.pattern === next.previews?.pattern,
+    error: '',
+    statusError: '',
+  })
+}
+
+/** Returns true if the branch's last commit would become another release with the new settings. */
+function isOutdated(branch: GitBranch, before: GitSource, after: GitSource): boolean {
+  if (branch.stack === '' || branch.removing) return false
+  if (before.url !== after.url || !isDeepStrictEqual(before.files, after.files)) return true
+  if (!isPreview(after, branch)) return before.adminRights !== after.adminRights
+  return (['domain', 'sleepMs', 'memoryBytes'] as const).some((key) => before.previews?.[key] !== after.previews?.[key])
+}
+
+/** Disconnects a stack, or lets a preview expire. `GitLoop` then removes the previews. */
+function remove(view: WriteView, user: StoredUser | undefined, stack: string): void {
+  const source = findSource(view, user, stack)
+  const { id, meta, revision, branches } = source
+  requireDeployer(user, id)
+  if (stack === id) {
+    writeSource(view, { ...GitSource.create({ id, revision: revision + 1 }), meta, branches })
+    return
+  }
+  const expire = (branch: GitBranch): GitBranch =>
+    branch.stack === stack ? { ...branch, commit: branch.head, removing: true } : branch
+  writeSource(view, { ...source, branches: branches.map(expire) })
 }

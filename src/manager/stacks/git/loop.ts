@@ -1,5 +1,4 @@
 /** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
-import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type GitBranch, type GitSource } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
@@ -58,20 +57,25 @@ export class GitLoop extends RoundLoop {
 function step(view: WriteView, id: string, nowMs: number): void {
   const source = view.get('gitSource', id)
   if (source === undefined) return
-  // One transaction has room for a part of one preview. `some` stops at the first one that has used it.
-  const removed = new Set<GitBranch>()
-  source.branches.some((branch) => {
-    const result = branch.removing ? removeSome(view, branch.stack) : 'waits'
-    if (result === 'gone') removed.add(branch)
-    return result === 'wrote'
-  })
+  const removed = removePreviews(view, source)
   const expired = isAutomationPaused(view) ? [] : findExpired(view, source, nowMs)
   const branches = source.branches.map((branch) => {
     if (removed.has(branch))
       return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }
     return expired.includes(branch) ? { ...branch, removing: true } : withOutcome(view, branch)
   })
-  writeSource(view, isDeepStrictEqual(branches, source.branches) ? source : { ...source, branches })
+  writeSource(view, { ...source, branches })
+}
+
+/** Returns the branches whose previews are gone now. One transaction has room for the objects of one preview. */
+function removePreviews(view: WriteView, { branches }: GitSource): ReadonlySet<GitBranch> {
+  const removed = new Set<GitBranch>()
+  for (const branch of branches.filter(({ removing }) => removing)) {
+    const progress = removeSome(view, branch.stack)
+    if (progress === 'wrote') break
+    if (progress === 'gone') removed.add(branch)
+  }
+  return removed
 }
 
 function withOutcome(view: ReadView, branch: GitBranch): GitBranch {

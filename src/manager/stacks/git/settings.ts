@@ -126,9 +126,9 @@ function withAddresses({ view, user }: SettingsContext, current: GitSource, upda
 
 /** Lists what is kept, so that a new kind of credential or right is dropped by default. */
 function toOtherRepository(current: GitSource, url: string, isSsh: boolean): GitSource {
-  const { id, meta, revision, looks, webhookId, webhookToken, branches, files, previews } = current
+  const { id, meta, revision, pollRequests, webhookId, webhookToken, branches, files, previews } = current
   return {
-    ...GitSource.create({ id, url, revision, looks, webhookId, webhookToken, files }),
+    ...GitSource.create({ id, url, revision, pollRequests, webhookId, webhookToken, files }),
     ...(isSsh && createDeployKey(`essaim-${id}`)),
     meta,
     branches,

@@ -6,11 +6,12 @@ import { NodeAvailability, type BuildSpec, type Node, type ServiceSpec } from '.
 import { findDeployer, imagesIn, inStack } from '../../../shared/access/index.ts'
 import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/base/built-images.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
+import { sortByPreference } from '../../../shared/base/preference.ts'
 import type { MissingBuilder } from '../../../shared/problems/index.ts'
 import { imageArchitecture, memoryForTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { imagesOfStack } from './images.ts'
-import { architectureOf, isManager, isUsable, nodesForService, sortByPreference } from './nodes.ts'
+import { architectureOf, isManager, isUsable, nodesForService } from './nodes.ts'
 
 interface BuildRights {
   readonly stack: string

@@ -1,7 +1,8 @@
 /** Starts the work on a release's images, and decides which nodes get them. */
 import type { DeliveryStep } from '../../../../proto/gen/builds.ts'
 import { ReleaseImages, type ImageBuild, type Release, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { imagesIn } from '../../../shared/access/index.ts'
+import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { containerOf } from '../../service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { withBuiltImages } from './images.ts'
 import { isUsable, nodesForService } from './nodes.ts'
@@ -16,33 +17,39 @@ export function startImages(
   view: WriteView,
   { id, stack }: Pick<Release, 'id' | 'stack'>,
   builds: readonly ImageBuild[],
-) {
-  const ended = builds.every(({ image }) => image !== '') && planDelivery(view, id).images.length === 0
-  if (!ended || builds.length > 0) view.create('releaseImages', { ...ReleaseImages.create(), id, stack, builds, ended })
+): void {
+  const needsBuild = builds.some(({ image }) => image === '')
+  const hasWork = needsBuild || planDelivery(view, id).images.length > 0
+  // Reused builds are stored too, so that later releases still find them after the first one is gone.
+  if (hasWork || builds.length > 0)
+    view.create('releaseImages', { ...ReleaseImages.create(), id, stack, builds, ended: !hasWork })
 }
 
 /** Lists the images that the release brings to a service for the first time. */
 export function planDelivery(view: ReadView, releaseId: string): DeliveryStep {
   const services = view.get('releaseContent', releaseId)?.services ?? []
-  const images = services.flatMap(({ name, spec: stored }) => {
-    if (stored === undefined) return []
-    const spec = withBuiltImages(view, releaseId, stored)
-    const present = imagesIn(view.byName('service', name)[0]?.spec?.task)
-    const container = spec.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
-    const nodeIds = nodesForService(view, spec)
-      .filter(isUsable)
-      .map(({ id }) => id)
-      .slice(0, MAX_DELIVERY_NODES)
-    return imagesIn(spec.task)
-      .filter((reference) => !present.includes(reference))
-      .map((reference) => {
-        const registryAuth = reference === container?.image ? container.registryAuth : ''
-        return { reference, registryAuth, nodeIds, count: Math.min(countNodes(spec), nodeIds.length) }
-      })
-  })
-  return { images: images.filter(({ nodeIds }) => nodeIds.length > 0) }
+  const specs = services.flatMap(({ spec }) => spec ?? [])
+  return { images: specs.flatMap((spec) => listNewImages(view, withBuiltImages(view, releaseId, spec))) }
 }
 
+function listNewImages(view: ReadView, spec: ServiceSpec): DeliveryStep['images'] {
+  const nodes = nodesForService(view, spec).filter(isUsable).slice(0, MAX_DELIVERY_NODES)
+  if (nodes.length === 0) return []
+  const [service] = view.byName('service', nameOf({ spec }))
+  const present = imagesIn(service?.spec?.task)
+  const container = containerOf(spec)
+  return imagesIn(spec.task)
+    .filter((reference) => !present.includes(reference))
+    .map((reference) => ({
+      reference,
+      // The registries of mounted images must not see the login.
+      registryAuth: reference === container?.image ? container.registryAuth : '',
+      nodeIds: nodes.map(({ id }) => id),
+      count: Math.min(countNodes(spec), nodes.length),
+    }))
+}
+
+/** Returns how many nodes should get the service's images. A global service needs them everywhere. */
 function countNodes(spec: ServiceSpec): number {
   const mode = spec.mode?.mode
   if (mode?.$case === 'replicated') return mode.value.replicas + SPARE_NODES

@@ -40,7 +40,7 @@ export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): Se
   return { ...spec, task: { ...task, runtime, placement: { ...(task.placement ?? Placement.create()), platforms } } }
 }
 
-/** Ends the work, and forgets the secrets of builds that have not run. @param error '' if it has succeeded */
+/** Ends the work as failed, and forgets the secrets of builds that have not run. */
 export function endImages(view: WriteView, releaseId: string, error: string): void {
   const images = view.get('releaseImages', releaseId)
   if (images === undefined || images.ended) return
@@ -48,26 +48,32 @@ export function endImages(view: WriteView, releaseId: string, error: string): vo
   view.update('releaseImages', { ...images, builds, ended: true, error })
 }
 
+/** A release without builds and deliveries is `done`. */
 export function imagesState(view: ReadView, releaseId: string): ImagesState {
-  const { builds = [], ended = true, error = '' } = view.get('releaseImages', releaseId) ?? {}
-  const state = !ended ? 'running' : error === '' ? 'done' : 'failed'
-  const current = builds.find(({ image }) => image === '')
-  return {
-    state,
-    error,
-    builds: builds.map((build) => {
-      const hostname = view.get('node', build.nodeId)?.description?.hostname
-      return {
-        service: build.service,
-        state: build.image !== '' ? 'done' : build === current ? state : 'pending',
-        progress: hostname === undefined ? '' : `on ${hostname}`,
-      }
-    }),
-  }
+  const images = view.get('releaseImages', releaseId)
+  if (images === undefined) return { state: 'done', error: '', builds: [] }
+  const builds = images.builds.map((build) => {
+    const hostname = view.get('node', build.nodeId)?.description?.hostname
+    const progress = hostname === undefined ? '' : `on ${hostname}`
+    return { service: build.service, state: toBuildState(images, build), progress }
+  })
+  return { state: toWorkState(images), error: images.error, builds }
+}
+
+function toWorkState({ ended, error }: ReleaseImages): ImagesState['state'] {
+  if (!ended) return 'running'
+  return error === '' ? 'done' : 'failed'
+}
+
+function toBuildState(images: ReleaseImages, build: ImageBuild): ImagesState['state'] | 'pending' {
+  if (build.image !== '') return 'done'
+  const current = images.builds.find(({ image }) => image === '')
+  return build === current ? toWorkState(images) : 'pending'
 }
 
 /** Returns the images that were built for the stack's kept releases. Every deployer of the stack may use them. */
 export function provenImages(view: ReadView, releaseId: string): readonly string[] {
   const stack = releaseId.slice(0, releaseId.lastIndexOf('/'))
-  return imagesOfStack(view, stack).flatMap(({ builds }) => builds.flatMap(({ image }) => image || []))
+  const builds = imagesOfStack(view, stack).flatMap((images) => images.builds)
+  return builds.map(({ image }) => image).filter((image) => image !== '')
 }

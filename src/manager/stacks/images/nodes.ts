@@ -1,6 +1,7 @@
 /** Chooses the nodes that receive an image, and those that keep it. */
 import { NodeRole, NodeState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { Node, ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { sortByPreference } from '../../../shared/base/preference.ts'
 import { isLost } from '../../task-rules/task-life.ts'
 import { belongsOn, imageArchitecture, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -16,17 +17,6 @@ export const isUsable = (node: Node): boolean => node.status?.state === NodeStat
 
 const takesImages = ({ description }: Node): boolean =>
   description !== undefined && description.peerAddress !== '' && !description.diskNearlyFull
-
-/** Sorts by the first criterion in which two items differ: true and high numbers first. Ties keep their order. */
-export function sortByPreference<T>(
-  items: readonly T[],
-  criteria: readonly ((item: T) => number | boolean)[],
-): readonly T[] {
-  return items.toSorted((a, b) => {
-    const deciding = criteria.find((rate) => rate(a) !== rate(b))
-    return deciding === undefined ? 0 : Number(deciding(b)) - Number(deciding(a))
-  })
-}
 
 /** Returns the nodes on which a service can run, those with its tasks first. */
 export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): readonly Node[] {
