@@ -7,6 +7,7 @@
 import { CERTIFICATE_LIST } from './frontends.ts'
 import { listEntry, formatPem, formatServer, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
+import { PROXY_USER } from '../../shared/base/overlay-source.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 import { socketFile } from './syntax.ts'
 
@@ -14,13 +15,10 @@ export const CONFIGURATION_FILE = '../haproxy.cfg'
 export const SELF_SIGNED_FILE = '../self-signed.pem'
 const SCRIPT_FILE = '../essaim.lua'
 
-/** User and group `nobody`. */
-const UNPRIVILEGED = 65_534
-
 const GLOBAL = `global
 chroot .
-uid ${UNPRIVILEGED}
-gid ${UNPRIVILEGED}
+uid ${PROXY_USER}
+gid ${PROXY_USER}
 stats timeout 24d
 # Another program on the same port must cause an error, and not get half of the clients.
 noreuseport

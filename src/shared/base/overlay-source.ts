@@ -4,3 +4,6 @@
  * docs/design/network.md.
  */
 export const OVERLAY_SOURCE = '127.0.0.12'
+
+/** The user and group of the HTTP proxy: `nobody`. Besides root, only this user may call containers in that way. */
+export const PROXY_USER = 65_534

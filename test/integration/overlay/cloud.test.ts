@@ -1,7 +1,7 @@
 /** The host, and containers that are not on an overlay, reach and answer every address as they would without that overlay. */
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { OVERLAY_SOURCE } from '../../../src/shared/base/overlay-source.ts'
+import { OVERLAY_SOURCE, PROXY_USER } from '../../../src/shared/base/overlay-source.ts'
 import { Cloud, EVERY_MACHINE, familyOf, MACHINES, NODES, PLAIN_PORT } from './cloud.ts'
 import { here, sandboxRequest, sh } from './hosts.ts'
 
@@ -151,6 +151,16 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
       assert.equal(await call(`tcp 10.1.0.11 80 ${OVERLAY_SOURCE}`), 'web 10.1.0.2')
       assert.equal(await call(`udp 10.0.3.5 80 ${OVERLAY_SOURCE}`), 'db 10.0.3.1')
       assert.equal(await call(`tcp ${NODE[4]} 80 ${OVERLAY_SOURCE}`), 'twin 10.0.1.1')
+    })
+
+    it('lets only root and the proxy call containers directly', async () => {
+      const callAs = (user: number, address: string, port: string, source = ''): Promise<string> =>
+        cloud.lab
+          .companion(cloud.first.netns, ['env', `SEND_AS=${user}`, process.execPath, here('./echo-client.ts'), 'udp', address, port, '1', source])
+          .line()
+      assert.equal(await callAs(PROXY_USER, '10.0.3.5', '80', OVERLAY_SOURCE), 'db 10.0.3.1')
+      assert.equal(await callAs(1_000, '10.0.3.5', '80', OVERLAY_SOURCE), 'ERROR EPERM')
+      assert.match(await callAs(1_000, '127.0.0.1', '8084'), /^db /)
     })
 
     it('lets no task speak for the machine that has its address, nor that machine for the task', async () => {
