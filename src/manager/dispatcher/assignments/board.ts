@@ -9,7 +9,7 @@ import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
 import type { Network, Node, Service, Task, Volume } from '../../../../proto/gen/objects.ts'
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
 import { concernedNodes, volumeKeys } from '../../store/index.ts'
-import { HttpChannel } from './http-channel.ts'
+import { HttpChannel, type KeyedChange } from './http-channel.ts'
 import {
   SUBNETS_KEY,
   overlaySubnetsOf,
@@ -86,7 +86,7 @@ export class AssignmentBoard {
       for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
-    for (const [key, change] of this.#http.items()) feed.put(key, change)
+    this.#sendHttp(feed, this.#http.items())
     if (this.#subnets.length > 0) feed.put(SUBNETS_KEY, toSubnetsItem(this.#subnets))
     return feed
   }
@@ -139,8 +139,8 @@ export class AssignmentBoard {
   apply(commit: Commit): void {
     for (const change of commit.changes) this.#applyChange(change)
     if (commit.changes.some(HttpChannel.dependsOn)) {
-      for (const [key, change] of this.#store.view((view) => this.#http.refresh(view)))
-        for (const feed of this.#feeds.values()) feed.put(key, change)
+      const changes = this.#store.view((view) => this.#http.refresh(view))
+      for (const feed of this.#feeds.values()) this.#sendHttp(feed, changes)
     }
     if (commit.changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
     const wanted = this.#needsIngress()
@@ -268,6 +268,13 @@ export class AssignmentBoard {
       if (manager) feed.acquirePeer(nodeId)
       else feed.releasePeer(nodeId)
     }
+    const own = this.#feeds.get(nodeId)
+    if (own !== undefined) this.#sendHttp(own, this.#http.items())
+  }
+
+  #sendHttp(feed: NodeFeed, changes: readonly KeyedChange[]): void {
+    const allowed = this.#managers.has(feed.nodeId) ? changes : this.#http.forWorkers(changes)
+    for (const [key, change] of allowed) feed.put(key, change)
   }
 
   #refreshEndpoints(nodeId: string, node: Node | undefined): void {

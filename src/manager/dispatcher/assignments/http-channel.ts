@@ -1,20 +1,21 @@
 /**
- * The items of the HTTP ingress, which are the same for all nodes. They are read from the store again after each change
- * that may concern them, and compared with the previous ones.
+ * The items of the HTTP ingress, which are the same for all nodes, except for the dashboard's certificate. They are read
+ * from the store again after each change that may concern them, and compared with the previous ones.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { AssignmentChange } from '../../../../proto/gen/dispatcher.ts'
+import { HttpCertificate, type AssignmentChange } from '../../../../proto/gen/dispatcher.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
 import { httpListeners, httpServices } from '../../http-services.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
-type KeyedChange = readonly [key: string, change: AssignmentChange]
+export type KeyedChange = readonly [key: string, change: AssignmentChange]
 
 const LISTENERS_KEY = 'http'
 
 export class HttpChannel {
   #items: ReadonlyMap<string, Item> = new Map()
+  #dashboardDomain = ''
 
   /** Tasks reach the proxies as endpoints of the ingress network, and not through this channel. */
   static dependsOn({ kind }: Change): boolean {
@@ -30,14 +31,29 @@ export class HttpChannel {
     return [...this.#items].map(([key, item]) => [key, { removed: false, item }])
   }
 
+  /** Returns the changes as a worker gets them. With the dashboard's key, it could pose as the dashboard. */
+  forWorkers(changes: readonly KeyedChange[]): readonly KeyedChange[] {
+    return changes.map(([key, change]) => {
+      if (change.item?.$case !== 'httpCertificate') return [key, change]
+      const { id, domains } = change.item.value
+      const servesRoutes = domains.some((domain) => domain !== this.#dashboardDomain)
+      if (servesRoutes && !change.removed) return [key, change]
+      return [key, { removed: true, item: { $case: 'httpCertificate', value: HttpCertificate.create({ id }) } }]
+    })
+  }
+
   /** Reads the store, and returns what has changed. */
   refresh(view: ReadView): readonly KeyedChange[] {
     const before = this.#items
+    const domainBefore = this.#dashboardDomain
     this.#items = new Map(itemsOf(view))
+    this.#dashboardDomain = view.cluster()?.api?.dashboardDomain ?? ''
+    const isChanged = ([key, { item }]: KeyedChange): boolean =>
+      domainBefore !== this.#dashboardDomain || !isDeepStrictEqual(item?.value, before.get(key)?.value)
     const removed = [...before].filter(([key]) => !this.#items.has(key))
     return [
       ...removed.map(([key, item]): KeyedChange => [key, { removed: true, item }]),
-      ...this.items().filter(([key, { item }]) => !isDeepStrictEqual(item?.value, before.get(key)?.value)),
+      ...this.items().filter(isChanged),
     ]
   }
 }

@@ -163,6 +163,25 @@ test('a node without tasks receives the private keys of HTTPS certificates', asy
   assert.deepEqual(keys, ['the key'])
 })
 
+test("a node has the key of the dashboard's certificate only while it is a manager", async () => {
+  const { board, write } = await setUp()
+  const feed = board.open('w1')
+  const hasKey = (): boolean => JSON.stringify([...feed.pending.values()]).includes('the key')
+  const setManager = (manager: Node['manager']) => write((view) => view.update('node', { ...view.get('node', 'w1')!, manager }))
+  await write((view) => {
+    const settings = { http: { enabled: true }, api: { dashboardDomain: 'cluster.example' } }
+    view.create('cluster', Cluster.fromPartial({ id: 'c1', spec: { annotations: { name: 'default' } }, ...settings }))
+    view.create('acmeCertificate', AcmeCertificate.fromPartial({ id: 'cluster.example', issued: { keyPem: 'the key' } }))
+  })
+  assert.equal(hasKey(), false)
+  await setManager(Node.fromPartial({ manager: {} }).manager)
+  assert.equal(hasKey(), true)
+  await setManager(undefined)
+  assert.equal(hasKey(), false)
+  await write((view) => view.remove('acmeCertificate', 'cluster.example'))
+  assert.equal(hasKey(), false)
+})
+
 test('a network with all its endpoints and peers comes with the first task there', async () => {
   const { board, write, news } = await setUp()
   await write((view) => {
