@@ -29,6 +29,7 @@ import {
 } from '../http-services.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
+import { warnOfAllowedNodes, warnOfTrustedNodes } from './node-ranges.ts'
 import type { ControlParts } from './parts.ts'
 import { badField } from './refusals.ts'
 
@@ -123,7 +124,7 @@ function toState(view: ReadView, dateMs: number): HttpState {
   return {
     settings,
     certificates: certificateStates(view, dateMs),
-    warnings: [...taken, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
+    warnings: [...taken, ...warnOfTrustedNodes(view), ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
   }
 }
 
@@ -153,7 +154,8 @@ export function routeWarnings(view: ReadView, ...serviceIds: readonly string[]):
   const own = sources.filter(({ id }) => routed.includes(id))
   const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain)
   const ofLabels = own.flatMap((source) => warningsOf(source, routes).map((text) => `${source.name}: ${text}`))
-  return [...ofLabels, ...ofSpecs]
+  const ownRoutes = routes.filter(({ source }) => routed.includes(source.id))
+  return [...ofLabels, ...warnOfAllowedNodes(view, ownRoutes), ...ofSpecs]
 }
 
 /** Returns warnings about routing problems other than errors in the service's labels. */

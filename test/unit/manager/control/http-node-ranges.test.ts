@@ -1,0 +1,23 @@
+/** Warnings about trusted addresses that the containers of a node can use. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService, UpdateHttpRequest, type HttpState } from '../../../../proto/gen/control.ts'
+import { ReleaseScene } from '../../../sim/release-scene.ts'
+
+test('an allow list or a trusted proxy that covers a node gets a warning', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  await scene.write((view) => {
+    const node = view.get('node', scene.cluster.workers[0]!.nodeId)!
+    view.update('node', { ...node, status: { ...node.status!, address: '203.0.113.7' } })
+  })
+  const cases = { '203.0.113.0/24': true, '203.0.113.7': true, '203.0.113.8': false, '2001:db8::/32': false }
+  for (const [range, coversNode] of Object.entries(cases)) {
+    const labels = { 'traefik.http.routers.r.middlewares': 'lan', 'traefik.http.middlewares.lan.ipallowlist.sourcerange': range }
+    const { Warnings } = await scene.plan({ services: { web: { host: 'shop.test', labels } } })
+    assert.equal(Warnings.join().includes(range), coversNode, `the allow list ${range}`)
+    const request = UpdateHttpRequest.create({ enabled: true, trustedProxies: { ranges: [range] } })
+    const { warnings } = await scene.ask<HttpState>(ControlService.updateHttp, request)
+    assert.equal(warnings.join().includes(range), coversNode, `the trusted proxy ${range}`)
+  }
+})
