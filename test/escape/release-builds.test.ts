@@ -143,7 +143,7 @@ test("a deployer cannot build from an admin's files in its own stack, although t
 test('a deployer cannot read the build log of another stack, and a viewer none', async () => {
   assert.equal((await mallory.call('GET /stacks/shop/releases/1/log')).status, 200)
   assert.equal((await mallory.call('GET /stacks/bank/releases/1/log')).status, 404)
-  assert.equal((await mallory.call('GET /stacks/shop/releases/..%2Fbank%2F1/log')).status, 404)
+  assert.equal((await mallory.call('GET /stacks/shop/releases/..%2Fbank%2F1/log')).status, 400)
   assert.equal((await users.client('eve').call('GET /stacks/shop/releases/1/log')).status, 403)
 })
 
@@ -255,6 +255,16 @@ test("a build cannot use more than the deployer's memory, processor and disk", a
   assert.match(await errorOf(`FROM demo:1\nRUN ${fill}`), /has written more than 64 MiB/)
   assert.match(await errorOf('FROM demo:1\nRUN busybox fallocate -l 1G /big || exit 7'), /exited with status 7/)
   assert.doesNotMatch(await host.docker('ps', '-a', '--no-trunc'), /urandom|zero/)
+})
+
+test('the secrets that a RUN mounts count against its memory limit', async () => {
+  const Secrets = { key: btoa('x'.repeat(384 << 10)) }
+  const mounting = (count: number): string => {
+    const mounts = Array.from({ length: count }, (_, at) => `--mount=type=secret,id=key,target=/${at}`)
+    return `FROM demo:1\nRUN ${mounts.join(' ')} cd /sys/fs/cgroup; cat memory.max || cat memory/memory.limit_in_bytes`
+  }
+  assert.match(await logOf(mounting(8), { Secrets }), new RegExp(`\n${61 << 20}\n`))
+  assert.match((await shop.fail(building(mounting(250), { Secrets }))).error, /have 94 MiB, and it may use 64 MiB/)
 })
 
 test("a build cannot fill the managers' disks or attack a terminal with its output", async () => {

@@ -1,5 +1,5 @@
 /** Executes one RUN instruction in a container of the current image. The container's changes become the next layer. */
-import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
 import type { HostConfig, Mount } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine, MemoryFile } from '../contract.ts'
 import type { BuildReporter } from './reporter.ts'
@@ -22,9 +22,28 @@ export interface RunParts {
   readonly signal: AbortSignal
 }
 
+const PAGE_BYTES = 4_096
+/** As for tasks, so much is not counted. A password then leaves the limit as the user has set it. */
+const FREE_FILE_BYTES = 1 << 20
+/** The engine refuses a lower limit. */
+const MIN_MEMORY_BYTES = 6 << 20
+
+/** Each mounted secret is a file in the node's memory, outside the container's cgroup. So it lowers that cgroup's limit. */
+function chargeMemoryFiles({ container, memoryFiles }: RunRequest): Partial<HostConfig> {
+  const limitBytes = container.Memory ?? 0
+  const swapBytes = container.MemorySwap ?? 0
+  const fileBytes = memoryFiles.reduce((sum, { data }) => sum + Math.ceil(data.length / PAGE_BYTES) * PAGE_BYTES, 0)
+  if (limitBytes <= 0 || fileBytes <= FREE_FILE_BYTES) return {}
+  if (limitBytes - fileBytes < MIN_MEMORY_BYTES) {
+    const sizes = `${Math.ceil(fileBytes / 2 ** 20)} MiB, and it may use ${Math.floor(limitBytes / 2 ** 20)} MiB of memory`
+    throw resourceExhausted('secrets-too-large', `the secrets that this RUN mounts have ${sizes}`)
+  }
+  return { Memory: limitBytes - fileBytes, ...(swapBytes > 0 && { MemorySwap: swapBytes - fileBytes }) }
+}
+
 /**
  * Runs the command, and calls `commit` with the id of the ended container.
- * @throws failed-precondition `command-failed`, with `exitCode`; errors of the engine
+ * @throws failed-precondition `command-failed`, with `exitCode`; resource-exhausted `secrets-too-large`; errors of the engine
  */
 export async function runCommand<T>(
   parts: RunParts,
@@ -42,7 +61,7 @@ export async function runCommand<T>(
       Entrypoint: [''],
       Env: request.env,
       Healthcheck: { Test: ['NONE'] },
-      HostConfig: { ...request.container, Mounts: request.mounts },
+      HostConfig: { ...request.container, ...chargeMemoryFiles(request), Mounts: request.mounts },
     },
   })
   for (const warning of warnings) await reporter.warn(warning)
