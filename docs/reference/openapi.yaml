@@ -4773,6 +4773,16 @@ components:
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
+        VariablesVersion:
+          description: The `Version` of the stack's variables from which the request was made. It is refused if they have changed
+            since.
+          type: integer
+          format: int64
+        InputsFrom:
+          description: The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no
+            build.
+          type: integer
+          format: int64
         DataChecks:
           maxItems: 200
           type: array
@@ -5104,6 +5114,10 @@ components:
           type: array
           items:
             type: string
+        Version:
+          description: Comes with `Unconfirmed`. A release that is made from these values sends it back as `VariablesVersion`.
+          type: integer
+          format: int64
       required:
         - Variables
     StackVariablesUpdate:

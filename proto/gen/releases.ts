@@ -75,6 +75,9 @@ export interface WantedStack {
   /** Names of the stack's own files that keep their current data. */
   readonly keptSecrets: readonly string[];
   readonly keptConfigs: readonly string[];
+  /** See `VariablesVersion` and `InputsFrom` of the Engine API's request. */
+  readonly variablesVersion?: number | undefined;
+  readonly inputsFrom?: number | undefined;
 }
 
 export interface RollbackTarget {
@@ -402,6 +405,8 @@ function createBaseWantedStack(): WantedStack {
     inputsJson: "",
     keptSecrets: [],
     keptConfigs: [],
+    variablesVersion: undefined,
+    inputsFrom: undefined,
   };
 }
 
@@ -451,6 +456,12 @@ export const WantedStack = {
     }
     for (const v of message.keptConfigs) {
       writer.uint32(106).string(v!);
+    }
+    if (message.variablesVersion !== undefined) {
+      writer.uint32(720).int64(message.variablesVersion);
+    }
+    if (message.inputsFrom !== undefined) {
+      writer.uint32(728).int64(message.inputsFrom);
     }
     return writer;
   },
@@ -567,6 +578,20 @@ export const WantedStack = {
 
           message.keptConfigs.push(reader.string());
           continue;
+        case 90:
+          if (tag !== 720) {
+            break;
+          }
+
+          message.variablesVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 91:
+          if (tag !== 728) {
+            break;
+          }
+
+          message.inputsFrom = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -596,6 +621,8 @@ export const WantedStack = {
     message.inputsJson = object.inputsJson ?? "";
     message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
+    message.variablesVersion = object.variablesVersion ?? undefined;
+    message.inputsFrom = object.inputsFrom ?? undefined;
     return message;
   },
 };

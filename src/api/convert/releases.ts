@@ -44,6 +44,8 @@ export function wantedStackFromJson(stack: string, sent: Json.SentRelease, versi
     ...WantedStack.create({ commit: Commit, prune: sent.Prune === true, dataFrom: sent.DataFrom ?? '' }),
     services: services.flatMap((service) => toServices(service, sent.RegistryAuth ?? {}, version)),
     builds,
+    variablesVersion: sent.VariablesVersion,
+    inputsFrom: sent.InputsFrom,
     inputsJson: builds.length === 0 ? '' : JSON.stringify(inputs),
     secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
     configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),

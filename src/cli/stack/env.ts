@@ -16,11 +16,11 @@ import { stackParams } from './options.ts'
 type Variables = StackVariablesBody['Variables']
 
 /** An engine that does not know the route has no variables. Any other failure must stop a deployment. */
-export async function readStackVariables(cli: Cli, stack: string): Promise<Variables> {
+export async function readStackVariables(cli: Cli, stack: string): Promise<StackVariablesBody> {
   try {
-    return (await cli.client().call('GET /stacks/{name}/variables', { params: { name: stack } })).Variables
+    return await cli.client().call('GET /stacks/{name}/variables', { params: { name: stack } })
   } catch (error) {
-    if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return {}
+    if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return { Variables: {} }
     throw error
   }
 }

@@ -38,7 +38,7 @@ export async function readProject(
   asks: boolean,
 ): Promise<LocalProject> {
   const named = (options['composeFile'] as string[] | undefined) ?? []
-  const [specs, stackVariables, stdin] = await Promise.all([
+  const [specs, { Variables: stackVariables, Version }, stdin] = await Promise.all([
     cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
@@ -66,6 +66,7 @@ export async function readProject(
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
       ...(await commit),
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
+      ...(Version !== undefined && { VariablesVersion: Version }),
       DataChecks: checks,
       Prune: options['prune'] === true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
@@ -77,7 +78,8 @@ export async function readProject(
 /** A copied database keeps its password, which is often a variable of the other stack. */
 async function warnOfVariables(cli: Cli, source: string, stack: string, own: object): Promise<void> {
   // The plan reports a missing right.
-  const names = Object.keys(await readStackVariables(cli, source).catch(() => ({})))
+  const ofSource = await readStackVariables(cli, source).catch(() => undefined)
+  const names = Object.keys(ofSource?.Variables ?? {})
   const missing = names.filter((name) => !Object.hasOwn(own, name))
   if (missing.length === 0) return
   const advice = `a copied database keeps its password, so set that with "essaim stack env set ${stack} NAME=value"`

@@ -16,6 +16,7 @@ const FOLDER = '/(browser)'
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']
+  readonly variablesVersion?: number | undefined
   /** The newest release that has come from a file and is complete. Without one, the newest attempt. */
   readonly release: (ReleaseContent & Pick<Release, 'Number'>) | undefined
   /** Whether services were changed after that release, so that its file does not describe them. */
@@ -26,7 +27,7 @@ export const NEW_STACK: Basis = { running: NOTHING_RUNS, variables: {}, release:
 
 export async function loadBasis(stack: string): Promise<Basis> {
   const params = { name: stack }
-  const [specs, { Variables }, releases] = await Promise.all([
+  const [specs, { Variables, Version }, releases] = await Promise.all([
     api.call('GET /stacks/{name}', { params }),
     api.call('GET /stacks/{name}/variables', { params }),
     api.call('GET /stacks/{name}/releases', { params }),
@@ -40,7 +41,7 @@ export async function loadBasis(stack: string): Promise<Basis> {
     Number: last.Number,
   }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
-  return { running: toRunningStack(specs), variables: Variables, release, hasDrifted }
+  return { running: toRunningStack(specs), variables: Variables, variablesVersion: Version, release, hasDrifted }
 }
 
 export interface Draft {
@@ -121,10 +122,11 @@ function withEarlierFiles(service: ReleaseService, release: ReleaseContent | und
 }
 
 export async function propose(draft: Draft): Promise<Proposal> {
-  const { request, warnings, questions, checks } = convert(draft, await loadBasis(draft.name))
+  const basis = await loadBasis(draft.name)
+  const { request, warnings, questions, checks } = convert(draft, basis)
   const open = questions.map(({ ID, Text }) => `${Text}: use essaim stack deploy --confirm ${ID}`)
   return {
-    request: { ...request, DataChecks: checks, Prune: draft.prunes },
+    request: { ...request, ...(basis.variablesVersion !== undefined && { VariablesVersion: basis.variablesVersion }), ...(basis.release && { InputsFrom: basis.release.Number }), DataChecks: checks, Prune: draft.prunes },
     warnings: [...warnings, ...open].map(withoutFolder),
   }
 }

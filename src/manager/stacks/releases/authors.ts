@@ -20,6 +20,7 @@ import {
 } from '../../../shared/access/index.ts'
 import { listKeptPaths, mayAuthorReach, mayAuthorRun, nameOf, readAuthors } from '../../../shared/access/index.ts'
 import { stackAccountId, UNKNOWN_AUTHOR, withAuthors } from '../../../shared/access/index.ts'
+import { conflict, failedPrecondition } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { toAuthorField } from '../../control/authors.ts'
 import { requireTrustedVariables } from '../../control/variables.ts'
@@ -50,12 +51,14 @@ interface Influence {
  * Asks the user about each service that has more rights than one of its authors. Returns the plan's services with their
  * authors. A confirmed part becomes the user's own, so nobody is asked twice.
  *
- * @throws failed-precondition `deployer-variables`
+ * @throws failed-precondition `deployer-variables`, `deployer-inputs`; conflict `variables-changed`
  */
 export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
   const { draft, plan } = check
   const names = new Set(plan.steps.filter(isWrite).map(({ name }) => name))
   const isWritten = (entry: ReleaseService): entry is Written => entry.spec !== undefined && names.has(entry.name)
+  requireCurrentVariables(check)
+  requireOwnInputs(check)
   if (!draft.isRollback) checkVariables(draft, plan.services.filter(isWritten))
   return plan.services.map((entry) => (isWritten(entry) ? { ...entry, spec: checkService(check, entry) } : entry))
 }
@@ -63,6 +66,30 @@ export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
 /** A stack's account has only the rights that all its deployers have, so none of them gains by a release from git. */
 function mayGain({ writer: { deployerId, stack } }: Draft, author: string): boolean {
   return author !== deployerId && deployerId !== stackAccountId(stack)
+}
+
+/** The client may have read a deployer's value that somebody has replaced since. The store no longer shows that author. */
+function requireCurrentVariables({ draft, wanted }: AuthorCheck): void {
+  const { view, stack } = draft.writer
+  const version = view.get('stackVariables', stack)?.meta?.version
+  if (wanted.variablesVersion !== undefined && wanted.variablesVersion !== version)
+    throw conflict('variables-changed', `the variables of ${stack} have changed during this deployment; deploy again`)
+}
+
+/** The dashboard copies Dockerfiles and contexts from an earlier release, and its user does not see them. */
+function requireOwnInputs({ draft, wanted, plan }: AuthorCheck): void {
+  if (wanted.inputsFrom === undefined) return
+  const { view, stack } = draft.writer
+  const id = releaseId(stack, wanted.inputsFrom)
+  const releaseAuthor = view.get('release', id)?.deployerId ?? UNKNOWN_AUTHOR
+  for (const { service } of plan.builds.filter(({ image }) => image === '')) {
+    const spec = contentOf(view, { id }).services.find(({ name }) => name === service)?.spec
+    const authors = [releaseAuthor, ...readAuthors(view, spec).image]
+    const author = authors.find((each) => each !== ADMIN && mayGain(draft, each))
+    if (author === undefined) continue
+    const problem = `${service} needs a new build, but its files are those of ${formatAuthor(view, author)}`
+    throw failedPrecondition('deployer-inputs', `${problem}; deploy it from its folder with "essaim stack deploy"`)
+  }
 }
 
 /**

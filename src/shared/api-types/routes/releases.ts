@@ -153,6 +153,10 @@ export const ReleaseRequest = z.object({
   RegistryAuth: z.optional(TEXT_MAP),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
+  /** The `Version` of the stack's variables from which the request was made. It is refused if they have changed since. */
+  VariablesVersion: z.optional(z.int()),
+  /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no build. */
+  InputsFrom: z.optional(z.int()),
   DataChecks: z.optional(z.array(DataCheck).check(z.maxLength(MAX_DATA_CHECKS))),
 })
 export type ReleaseRequest = Infer<typeof ReleaseRequest>

@@ -6,6 +6,8 @@ export const StackVariablesBody = z.object({
   Variables: TEXT_MAP,
   /** The names that a deployer has set or removed, and no admin since. Missing if there are none. */
   Unconfirmed: z.optional(TEXTS),
+  /** Comes with `Unconfirmed`. A release that is made from these values sends it back as `VariablesVersion`. */
+  Version: z.optional(z.int()),
 })
 export type StackVariablesBody = Infer<typeof StackVariablesBody>
 

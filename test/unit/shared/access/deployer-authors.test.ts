@@ -47,6 +47,15 @@ test("an admin's deployment needs confirmed variables, also if the deployer has 
   await team.scene.plan(web({ port: 2222 }))
 })
 
+test("a request with a deployer's value is refused, although an admin has replaced that value since", async () => {
+  const team = await Team.start()
+  await team.setVariables('mallory', { PORT: '2222' })
+  const variablesVersion = team.scene.view.get('stackVariables', 'shop')?.meta?.version
+  await team.setVariables('admin', { PORT: '8080' })
+  const request = toChangedRequest({ services: { web: { port: 2222 } } }, { variablesVersion })
+  await assert.rejects(team.scene.begin(request), { code: 'variables-changed' })
+})
+
 test("deployers share variables, but not with a service that needs a colleague's grant", async () => {
   const team = await Team.start()
   await team.setVariables('mallory', { RUN: 'id' })

@@ -36,7 +36,7 @@ type Project = typeof project extends fc.Arbitrary<infer T> ? T : never
 
 const kind = <K extends string>(name: K) => fc.constant(name)
 const action = fc.oneof(
-  { weight: 8, arbitrary: fc.record({ kind: kind('deploy'), member, project, isRaced: fc.boolean() }) },
+  { weight: 8, arbitrary: fc.record({ kind: kind('deploy'), member, project, racer: fc.option(member, { freq: 2 }) }) },
   { weight: 2, arbitrary: fc.record({ kind: kind('docker stack deploy'), member, project }) },
   { weight: 4, arbitrary: fc.record({ kind: kind('rollback'), member, back: fc.integer({ min: 1, max: 3 }) }) },
   {
@@ -65,10 +65,11 @@ function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath
   const hostileImages = { named: 'app:mallory', kept: 'mallory.invalid/app:1', built: PLACEHOLDER }
   const isPlanted =
     user === 'mallory' || running?.mounts.some(({ source }) => source === PLANTED_VOLUME.source) === true
+  const variables = scene.view.get('stackVariables', 'shop')
   const web = {
     image: (user === 'mallory' ? hostileImages : honestImages)[image],
     labels: { [IMAGE_LABEL]: 'app:1' },
-    args: Object.values(scene.view.get('stackVariables', 'shop')?.values ?? {}),
+    args: Object.values(variables?.values ?? {}),
     replicas: 0,
     ...(hasFolder && { folder: { admin: '/etc', ann: ANNS_FOLDER, mallory: '' }[user] }),
     ...(secret !== 'none' && { secret: 'key' }),
@@ -79,7 +80,8 @@ function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath
     ...(image === 'built' && { build: { name: PLACEHOLDER, context: 'same' } }),
   }
   const externalSecrets = secret.includes('_') ? [secret] : []
-  return toChangedRequest(stack, { externalSecrets, keptSecrets: secret === 'kept' ? ['shop_key'] : [] }, (spec) => {
+  const keptSecrets = secret === 'kept' ? ['shop_key'] : []
+  return toChangedRequest(stack, { externalSecrets, keptSecrets, variablesVersion: variables?.meta?.version }, (spec) => {
     const { secrets, mounts } = containerOf(spec)!
     return withContainer(spec, {
       secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
@@ -110,7 +112,8 @@ async function perform(team: Team, step: Action): Promise<unknown> {
     case 'deploy': {
       const request = toDeployment(team, user, step.project)
       const hasCanary = scene.view.get('stackVariables', 'shop')?.values['RUN'] === 'mallory'
-      if (step.isRaced && hasCanary) await team.setVariables('mallory', {}, ['RUN'])
+      // The client has read the variable, and somebody removes it before the request arrives.
+      if (step.racer !== null && hasCanary) await team.setVariables(step.racer, {}, ['RUN'])
       return release(team, user, request)
     }
     case 'docker stack deploy': {

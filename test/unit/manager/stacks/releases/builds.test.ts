@@ -134,3 +134,15 @@ test('the status names a stack whose image no node may build again, until a work
   await scene.cluster.respecify(scene.cluster.workers[0]!.nodeId, { annotations })
   assert.equal(await findAdvice(), undefined)
 })
+
+test("an admin's dashboard does not build the Dockerfile that a deployer's release has left", async () => {
+  const scene = await withDeployer()
+  const edited = (inputsFrom: number, web: ServiceSketch): ReleaseRequest => {
+    const { target, ...request } = project(web)
+    assert.equal(target?.$case, 'wanted')
+    return { ...request, target: { ...target, value: { ...target.value, inputsFrom } } }
+  }
+  await deploy(scene, DEPLOYER, project())
+  await deploy(scene, ADMIN, edited(1, { replicas: 2 }))
+  for (const number of [1, 2]) await assert.rejects(scene.plan(edited(number, { folder: '/etc' })), { code: 'deployer-inputs' })
+})
