@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { BuiltProject, clientOf } from '../kit/release-builds.ts'
 import { TestUsers } from '../kit/users.ts'
 
 const CREATE = 'docker service create --detach --no-resolve-image --stop-grace-period 1s'
@@ -40,6 +41,23 @@ test('--workers-only moves the running tasks of a deployer off the managers', as
   await runsOn(/^m\d,\w+,\w+$/)
   await admin('essaim user update mallory --workers-only')
   await runsOn(/^w1,w1,w1$/)
+})
+
+test('with --workers-only, a worker builds once it has the label of the stack, and a manager packs the mounted files', async () => {
+  const { folder } = new BuiltProject('shop', users.folder, clientOf(m1)).write({
+    'compose.yaml': 'services: { site: { build: ., volumes: ["./page:/page:ro"], deploy: { update_config: { monitor: 1ms } } } }',
+    Dockerfile: 'FROM demo:1\nRUN echo built >/built',
+    page: 'hello',
+  })
+  const deploy = `cd ${folder}; essaim stack deploy shop 2>&1`
+  const { stdout } = await users.try('mallory', deploy)
+  assert.match(stdout, /mounted files of shop_site on m\d/)
+  const [command] = /essaim node update --label-add \S+/.exec(stdout) ?? assert.fail(stdout)
+  await admin(`${command} w1`)
+  assert.match(await users.run('mallory', deploy), /image of shop_site on w1/)
+  await admin('essaim node update --label-rm essaim.builder.shop w1')
+  assert.match(await admin('essaim status || true'), /Stack shop cannot build new versions/)
+  await admin('docker service rm shop_site')
 })
 
 test("the dashboard takes its domain from a deployer's wildcard grant, and status says so", async () => {
