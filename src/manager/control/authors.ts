@@ -34,14 +34,16 @@ export function recordAuthors<S extends ServiceSpec>(
   if (isScaling(before, spec)) return { ...spec, authors: before?.authors }
   const inherited = inheritAuthors(view, writer, before, spec)
   // An admin who edits a deployer's service means that very service. One who deploys a file expects the file's image.
-  if (!isDeployersSpec(spec)) requireTrustedImage(view, inherited.image, spec)
+  const isEdited = writer === ADMIN && isDeployersSpec(spec)
+  if (!isEdited) requireTrustedImage(view, writer, inherited.image, spec)
   return withAuthors(view, spec, writer, inherited)
 }
 
 /** Docker's client keeps the running image with `--resolve-image changed`, and cannot answer a question. */
-function requireTrustedImage(view: ReadView, authors: readonly string[], spec: ServiceSpec): void {
-  const author = authors.find((each) => !mayAuthorRun(view, each, spec))
-  if (author === undefined) return
+function requireTrustedImage(view: ReadView, writer: string, authors: readonly string[], spec: ServiceSpec): void {
+  const author = authors.find((each) => each !== writer && !mayAuthorRun(view, each, spec))
+  // A writer who lacks the rights too gets the refusal that names the grant.
+  if (author === undefined || !mayAuthorRun(view, writer, spec)) return
   const [image = ''] = (containerOf(spec)?.image ?? '').split('@')
   throw failedPrecondition(
     'deployer-image',

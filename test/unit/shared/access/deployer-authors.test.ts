@@ -7,7 +7,7 @@ import { containerOf } from '../../../../src/manager/service-state.ts'
 import type { ReleasePlan } from '../../../../src/shared/api-types/releases.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
-import { ANNS_FOLDER, Team, toChangedRequest } from './team.ts'
+import { ANNS_FOLDER, Team, toChangedRequest, wantedBy } from './team.ts'
 
 const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch } })
 const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
@@ -77,6 +77,16 @@ test("a deployer's image keeps its author through an admin's deployments, until 
   )
   await team.scene.deploy({ ...web({ ...kept, folder: '/etc' }), confirmed })
   assert.equal(questionsOf(await team.scene.plan(web({ ...kept, folder: '/root' }))), '')
+})
+
+test("Docker's client does not give one deployer's grant to the image of another", async () => {
+  const team = await Team.start()
+  const kept = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' } }
+  await team.as('mallory', (scene) => scene.deploy(web(kept)))
+  const update = (sketch: ServiceSketch) => team.as('ann', (scene) => scene.update('shop_web', () => wantedBy(web(sketch)).services[0]!.spec!))
+  await update({ ...kept, args: ['harmless'] })
+  await assert.rejects(update({ ...kept, folder: ANNS_FOLDER }), { code: 'deployer-image' })
+  await assert.rejects(update({ ...kept, folder: '/etc' }), { code: 'not-granted' })
 })
 
 test("a secret without an author counts as a deployer's, until an admin confirms it once", async () => {
