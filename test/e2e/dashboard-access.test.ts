@@ -184,7 +184,9 @@ test('the managers serve the dashboard with an ordered certificate, and a worker
   assert.match(await follow('Serve it to a team'), /Dashboard: https:\/\/cluster.example.org$/)
   for (const host of [m1, m2, m3])
     await eventually(`the page at ${host.name}`, async () => (await curl(host, SITE)).includes('<title>Essaim'))
-  await eventually('the refusal', async () => (await curl(w1, SITE, '--insecure')).includes('does not serve the dashboard'))
+  await eventually('the refusal', async () =>
+    (await curl(w1, SITE, '--insecure')).includes('does not serve the dashboard'),
+  )
   await assert.rejects(curl(w1, SITE), 'the worker does not have the certificate')
   assert.equal(await curl(m1, 'http://cluster.example.org/', '--write-out', '%{redirect_url}'), `${SITE}/`)
   assert.match(await essaim('api status'), /disabled/)

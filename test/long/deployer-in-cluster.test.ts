@@ -45,7 +45,8 @@ test('--workers-only moves the running tasks of a deployer off the managers', as
 
 test('with --workers-only, a worker builds once it has the label of the stack, and a manager packs the mounted files', async () => {
   const { folder } = new BuiltProject('shop', users.folder, clientOf(m1)).write({
-    'compose.yaml': 'services: { site: { build: ., volumes: ["./page:/page:ro"], deploy: { update_config: { monitor: 1ms } } } }',
+    'compose.yaml':
+      'services: { site: { build: ., volumes: ["./page:/page:ro"], deploy: { update_config: { monitor: 1ms } } } }\nnetworks: { default: { name: shop_built } }',
     Dockerfile: 'FROM demo:1\nRUN echo built >/built',
     page: 'hello',
   })

@@ -124,7 +124,11 @@ function toState(view: ReadView, dateMs: number): HttpState {
   return {
     settings,
     certificates: certificateStates(view, dateMs),
-    warnings: [...taken, ...warnOfTrustedNodes(view), ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
+    warnings: [
+      ...taken,
+      ...warnOfTrustedNodes(view),
+      ...[...view.list('service')].flatMap((service) => specWarnings(view, service)),
+    ],
   }
 }
 

@@ -13,7 +13,9 @@ export function warnOfAllowedNodes(view: ReadView, routes: readonly Route[]): re
   const nodes = listNodeAddresses(view)
   const warnings = routes.flatMap(({ source, middlewares }) => {
     // With a strategy, the list applies to a header, which only trusted proxies may set.
-    const lists = middlewares.filter((each) => each.kind === 'allowClients').filter(({ strategy }) => strategy === undefined)
+    const lists = middlewares
+      .filter((each) => each.kind === 'allowClients')
+      .filter(({ strategy }) => strategy === undefined)
     const passed = lists.map(({ ranges }) => ranges.find((range) => containsAny(range, nodes)))
     if (passed.length === 0 || passed.includes(undefined)) return []
     return `${source.name}: the ipallowlist range ${passed.join(', ')} contains a node, so that node's containers pass it too`
@@ -25,7 +27,10 @@ export function warnOfTrustedNodes(view: ReadView): readonly string[] {
   const nodes = listNodeAddresses(view)
   return (httpListeners(view)?.trustedProxies ?? [])
     .filter((range) => containsAny(range, nodes))
-    .map((range) => `the trusted proxies ${range} include a node, so that node's containers can claim any visitor's address`)
+    .map(
+      (range) =>
+        `the trusted proxies ${range} include a node, so that node's containers can claim any visitor's address`,
+    )
 }
 
 /** Returns none for a single node, whose proxy sees the containers' own addresses. */

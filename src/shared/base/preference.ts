@@ -10,4 +10,3 @@ export function sortByPreference<T>(
     return deciding === undefined ? 0 : Number(deciding(b)) - Number(deciding(a))
   })
 }
-

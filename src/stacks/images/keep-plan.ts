@@ -63,7 +63,11 @@ export function planKeepers(
  * @param needed the images of releases and services
  * @param building the placeholders of the builds that have not ended
  */
-export function findObsolete(names: readonly string[], needed: readonly string[], building: readonly string[]): readonly string[] {
+export function findObsolete(
+  names: readonly string[],
+  needed: readonly string[],
+  building: readonly string[],
+): readonly string[] {
   const neededNames = new Set(needed.flatMap(listLocalNames))
   const neededRepositories = new Set(needed.map(repositoryOf))
   const isNeeded = (name: string): boolean => {

@@ -174,7 +174,6 @@ async function makeSecondCopy(parts: ImageParts, { node, keeperIds, signal }: Re
   if (failure === undefined) return
   const hasImage = await askWhoHas(parts, reference, [node.id], signal)
   const isOnManager = node.role === NodeRole.MANAGER && hasImage.get(node.id) === true
-  if (!isOnManager)
-    throw unavailable('node-failed', `cannot copy the image to a second node: ${messageOf(failure)}`)
+  if (!isOnManager) throw unavailable('node-failed', `cannot copy the image to a second node: ${messageOf(failure)}`)
   parts.logger.warn({ image: reference, reason: messageOf(failure) }, 'cannot copy a built image to a second node yet')
 }

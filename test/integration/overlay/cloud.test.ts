@@ -156,7 +156,17 @@ for (const [settings, script] of Object.entries(SETTINGS)) {
     it('lets only root and the proxy call containers directly', async () => {
       const callAs = (user: number, address: string, port: string, source = ''): Promise<string> =>
         cloud.lab
-          .companion(cloud.first.netns, ['env', `SEND_AS=${user}`, process.execPath, here('./echo-client.ts'), 'udp', address, port, '1', source])
+          .companion(cloud.first.netns, [
+            'env',
+            `SEND_AS=${user}`,
+            process.execPath,
+            here('./echo-client.ts'),
+            'udp',
+            address,
+            port,
+            '1',
+            source,
+          ])
           .line()
       assert.equal(await callAs(PROXY_USER, '10.0.3.5', '80', OVERLAY_SOURCE), 'db 10.0.3.1')
       assert.equal(await callAs(1_000, '10.0.3.5', '80', OVERLAY_SOURCE), 'ERROR EPERM')

@@ -199,7 +199,11 @@ test('a manager that is too busy to answer is still a source, if no other node h
     call: async (_node: string, _call: string, { nodeIds }: { nodeIds: unknown }) => sources.push(nodeIds),
   }
   const images = [{ reference: 'app:1', registryAuth: '', nodeIds: ['m2'], count: 1 }]
-  await deliver({ clock: new SimClock(), peers, control: NO_BACKUPS } as unknown as ImageParts, { images }, new AbortController().signal)
+  await deliver(
+    { clock: new SimClock(), peers, control: NO_BACKUPS } as unknown as ImageParts,
+    { images },
+    new AbortController().signal,
+  )
   assert.deepEqual(sources, [['busy']])
 })
 
@@ -218,7 +222,11 @@ test('a worker that never finishes its fetch does not hold up a release', async 
     nodeIds,
     count: 2,
   }))
-  const delivered = deliver({ clock, peers, control: NO_BACKUPS } as unknown as ImageParts, { images }, new AbortController().signal)
+  const delivered = deliver(
+    { clock, peers, control: NO_BACKUPS } as unknown as ImageParts,
+    { images },
+    new AbortController().signal,
+  )
   await clock.run(121_000)
   assert.equal(await Promise.race([delivered, setImmediate('waiting')]), undefined)
   assert.equal(fetched.length, 20)
@@ -241,7 +249,11 @@ test('services that share an image ask each node once, and fetch it once for eac
     { reference: 'app:1', registryAuth: '', nodeIds: ['w1', 'w3'], count: 2 },
     { reference: 'app:1', registryAuth: 'login', nodeIds: ['w3'], count: 1 },
   ]
-  await deliver({ clock: new SimClock(), peers, control: NO_BACKUPS } as unknown as ImageParts, { images }, new AbortController().signal)
+  await deliver(
+    { clock: new SimClock(), peers, control: NO_BACKUPS } as unknown as ImageParts,
+    { images },
+    new AbortController().signal,
+  )
   const fetches = ['w1', 'w3', 'w3 login'].map((each) => `images.fetch ${each}`)
   assert.deepEqual(calls.sort(), [...fetches, ...nodeIds.map((id) => `images.find ${id}`)])
 })

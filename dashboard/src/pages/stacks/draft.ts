@@ -126,7 +126,13 @@ export async function propose(draft: Draft): Promise<Proposal> {
   const { request, warnings, questions, checks } = convert(draft, basis)
   const open = questions.map(({ ID, Text }) => `${Text}: use essaim stack deploy --confirm ${ID}`)
   return {
-    request: { ...request, ...(basis.variablesVersion !== undefined && { VariablesVersion: basis.variablesVersion }), ...(basis.release && { InputsFrom: basis.release.Number }), DataChecks: checks, Prune: draft.prunes },
+    request: {
+      ...request,
+      ...(basis.variablesVersion !== undefined && { VariablesVersion: basis.variablesVersion }),
+      ...(basis.release && { InputsFrom: basis.release.Number }),
+      DataChecks: checks,
+      Prune: draft.prunes,
+    },
     warnings: [...warnings, ...open].map(withoutFolder),
   }
 }

@@ -66,7 +66,12 @@ function listKeptBranches(source: GitSource): GitBranch[] {
 }
 
 /** A preview is removed with its volumes, so it must never get the name of a stack that exists. */
-function chooseNames(view: ReadView, { id, previews }: GitSource, { name }: GitBranch, others: readonly GitBranch[]): Pick<GitBranch, 'stack' | 'label'> {
+function chooseNames(
+  view: ReadView,
+  { id, previews }: GitSource,
+  { name }: GitBranch,
+  others: readonly GitBranch[],
+): Pick<GitBranch, 'stack' | 'label'> {
   const base = toHostLabel(name, previews?.pattern ?? '')
   const stacks = [...listKnownStacks(view), ...others.map(({ stack }) => stack)]
   const prefixes = stacks.map((stack) => `${stack.toLowerCase()}_`)
@@ -149,7 +154,8 @@ export function recordRelease(
   planWarnings: readonly string[],
 ): void {
   const source = view.get('gitSource', stack)
-  const awaitsCommit = (stored: GitBranch): boolean => stored.stack === branch?.stack && stored.commit !== branch.commit && !stored.removing
+  const awaitsCommit = (stored: GitBranch): boolean =>
+    stored.stack === branch?.stack && stored.commit !== branch.commit && !stored.removing
   if (source?.revision !== revision || branch === undefined || !source.branches.some(awaitsCommit))
     throw conflict('git-changed', `the repository of ${stack} has other settings by now`)
   judgeRelease(view, source, branch.stack)

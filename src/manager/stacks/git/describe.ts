@@ -31,7 +31,12 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
     Drift: findDrift(view, source),
     ...(previews && {
       Previews: {
-Pattern: previews.pattern, Domain: previews.domain, Limit: previews.limit, SleepMs: previews.sleepMs, ExpireMs: previews.expireMs, DataFrom: previews.dataFrom,
+        Pattern: previews.pattern,
+        Domain: previews.domain,
+        Limit: previews.limit,
+        SleepMs: previews.sleepMs,
+        ExpireMs: previews.expireMs,
+        DataFrom: previews.dataFrom,
         MemoryBytes: previews.memoryBytes,
       },
     }),

@@ -13,7 +13,10 @@ test('an allow list or a trusted proxy that covers a node gets a warning', async
   })
   const cases = { '203.0.113.0/24': true, '203.0.113.7': true, '203.0.113.8': false, '2001:db8::/32': false }
   for (const [range, coversNode] of Object.entries(cases)) {
-    const labels = { 'traefik.http.routers.r.middlewares': 'lan', 'traefik.http.middlewares.lan.ipallowlist.sourcerange': range }
+    const labels = {
+      'traefik.http.routers.r.middlewares': 'lan',
+      'traefik.http.middlewares.lan.ipallowlist.sourcerange': range,
+    }
     const { Warnings } = await scene.plan({ services: { web: { host: 'shop.test', labels } } })
     assert.equal(Warnings.join().includes(range), coversNode, `the allow list ${range}`)
     const request = UpdateHttpRequest.create({ enabled: true, trustedProxies: { ranges: [range] } })

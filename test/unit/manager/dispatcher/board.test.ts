@@ -167,11 +167,15 @@ test("a node has the key of the dashboard's certificate only while it is a manag
   const { board, write } = await setUp()
   const feed = board.open('w1')
   const hasKey = (): boolean => JSON.stringify([...feed.pending.values()]).includes('the key')
-  const setManager = (manager: Node['manager']) => write((view) => view.update('node', { ...view.get('node', 'w1')!, manager }))
+  const setManager = (manager: Node['manager']) =>
+    write((view) => view.update('node', { ...view.get('node', 'w1')!, manager }))
   await write((view) => {
     const settings = { http: { enabled: true }, api: { dashboardDomain: 'cluster.example' } }
     view.create('cluster', Cluster.fromPartial({ id: 'c1', spec: { annotations: { name: 'default' } }, ...settings }))
-    view.create('acmeCertificate', AcmeCertificate.fromPartial({ id: 'cluster.example', issued: { keyPem: 'the key' } }))
+    view.create(
+      'acmeCertificate',
+      AcmeCertificate.fromPartial({ id: 'cluster.example', issued: { keyPem: 'the key' } }),
+    )
   })
   assert.equal(hasKey(), false)
   await setManager(Node.fromPartial({ manager: {} }).manager)

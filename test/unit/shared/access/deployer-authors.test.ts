@@ -83,7 +83,8 @@ test("Docker's client does not give one deployer's grant to the image of another
   const team = await Team.start()
   const kept = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' } }
   await team.as('mallory', (scene) => scene.deploy(web(kept)))
-  const update = (sketch: ServiceSketch) => team.as('ann', (scene) => scene.update('shop_web', () => wantedBy(web(sketch)).services[0]!.spec!))
+  const update = (sketch: ServiceSketch) =>
+    team.as('ann', (scene) => scene.update('shop_web', () => wantedBy(web(sketch)).services[0]!.spec!))
   await update({ ...kept, args: ['harmless'] })
   await assert.rejects(update({ ...kept, folder: ANNS_FOLDER }), { code: 'deployer-image' })
   await assert.rejects(update({ ...kept, folder: '/etc' }), { code: 'not-granted' })

@@ -81,13 +81,17 @@ function toDeployment({ scene }: Team, user: Member, { image, hasFolder, hasPath
   }
   const externalSecrets = secret.includes('_') ? [secret] : []
   const keptSecrets = secret === 'kept' ? ['shop_key'] : []
-  return toChangedRequest(stack, { externalSecrets, keptSecrets, variablesVersion: variables?.meta?.version }, (spec) => {
-    const { secrets, mounts } = containerOf(spec)!
-    return withContainer(spec, {
-      secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
-      mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
-    })
-  })
+  return toChangedRequest(
+    stack,
+    { externalSecrets, keptSecrets, variablesVersion: variables?.meta?.version },
+    (spec) => {
+      const { secrets, mounts } = containerOf(spec)!
+      return withContainer(spec, {
+        secrets: secrets.map((each) => ({ ...each, objectName: externalSecrets[0] ?? each.objectName })),
+        mounts: hasPath && isPlanted ? [...mounts, PLANTED_VOLUME] : mounts,
+      })
+    },
+  )
 }
 
 /** Stands in for the build node. Its result is named after the user, who has chosen the base image. */

@@ -144,5 +144,6 @@ test("an admin's dashboard does not build the Dockerfile that a deployer's relea
   }
   await deploy(scene, DEPLOYER, project())
   await deploy(scene, ADMIN, edited(1, { replicas: 2 }))
-  for (const number of [1, 2]) await assert.rejects(scene.plan(edited(number, { folder: '/etc' })), { code: 'deployer-inputs' })
+  for (const number of [1, 2])
+    await assert.rejects(scene.plan(edited(number, { folder: '/etc' })), { code: 'deployer-inputs' })
 })
