@@ -211,6 +211,10 @@ export interface HttpService {
   /** Whether the leader needs to know the service's traffic, and whether it stops the last task without traffic. */
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
+  /** Its `update_config.monitor`, if it has one. A release needs the answers of new tasks for so long. */
+  readonly monitorNs?:
+    | number
+    | undefined;
   /** Name of its stack, or "". Unset if the leader is below feature level 6. */
   readonly stack?:
     | string
@@ -1963,6 +1967,7 @@ function createBaseHttpService(): HttpService {
     userFiles: {},
     autoscaled: false,
     scalesToZero: false,
+    monitorNs: undefined,
     stack: undefined,
     grants: undefined,
   };
@@ -1992,6 +1997,9 @@ export const HttpService = {
     }
     if (message.scalesToZero !== false) {
       writer.uint32(56).bool(message.scalesToZero);
+    }
+    if (message.monitorNs !== undefined) {
+      writer.uint32(480).int64(message.monitorNs);
     }
     if (message.stack !== undefined) {
       writer.uint32(98).string(message.stack);
@@ -2074,6 +2082,13 @@ export const HttpService = {
 
           message.scalesToZero = reader.bool();
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.monitorNs = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 12:
           if (tag !== 98) {
             break;
@@ -2122,6 +2137,7 @@ export const HttpService = {
     );
     message.autoscaled = object.autoscaled ?? false;
     message.scalesToZero = object.scalesToZero ?? false;
+    message.monitorNs = object.monitorNs ?? undefined;
     message.stack = object.stack ?? undefined;
     message.grants = (object.grants !== undefined && object.grants !== null)
       ? HttpService_Grants.fromPartial(object.grants)

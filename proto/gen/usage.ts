@@ -20,7 +20,7 @@ export interface UsageReport {
 
 /**
  * How one task has answered the requests of one node's proxy in the last two minutes. Reported only for services whose
- * tasks have changed in that time, so that a release can compare the new tasks with the old ones.
+ * tasks have changed in that time or within their `monitor` before, so that a release can compare new tasks with old ones.
  */
 export interface TaskAnswers {
   readonly serviceId: string;
@@ -33,6 +33,31 @@ export interface TaskAnswers {
    * A connection that times out is not counted at all.
    */
   readonly errors: number;
+  /** Absent from nodes of an earlier build. */
+  readonly waits?: RequestWaits | undefined;
+}
+
+/**
+ * How long requests have waited for the headers of a response. So downloads, event streams and WebSockets do not wait.
+ * The numbers are estimates for all requests, and no sample.
+ */
+export interface RequestWaits {
+  /** Answered within 0.5 s. */
+  readonly fast: number;
+  /** Answered within 2 s. */
+  readonly medium: number;
+  /** Answered later. */
+  readonly slow: number;
+  /** The client has left after more than 0.5 s. */
+  readonly abandoned: number;
+  /** Those of `abandoned` since the task's last answer. */
+  readonly abandonedSinceAnswer: number;
+  /** Have waited for more than 0.5 s, and ended after the task had left the route. These are typically long polls. */
+  readonly held: number;
+  /** Are waiting now. */
+  readonly waiting: number;
+  /** Answered in the last 2 s. */
+  readonly justAnswered: number;
 }
 
 export interface TaskUsage {
@@ -136,7 +161,7 @@ export const UsageReport = {
 };
 
 function createBaseTaskAnswers(): TaskAnswers {
-  return { serviceId: "", taskId: "", requests: 0, errors: 0 };
+  return { serviceId: "", taskId: "", requests: 0, errors: 0, waits: undefined };
 }
 
 export const TaskAnswers = {
@@ -152,6 +177,9 @@ export const TaskAnswers = {
     }
     if (message.errors !== 0) {
       writer.uint32(32).uint32(message.errors);
+    }
+    if (message.waits !== undefined) {
+      RequestWaits.encode(message.waits, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -191,6 +219,13 @@ export const TaskAnswers = {
 
           message.errors = reader.uint32();
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.waits = RequestWaits.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -209,6 +244,131 @@ export const TaskAnswers = {
     message.taskId = object.taskId ?? "";
     message.requests = object.requests ?? 0;
     message.errors = object.errors ?? 0;
+    message.waits = (object.waits !== undefined && object.waits !== null)
+      ? RequestWaits.fromPartial(object.waits)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRequestWaits(): RequestWaits {
+  return { fast: 0, medium: 0, slow: 0, abandoned: 0, abandonedSinceAnswer: 0, held: 0, waiting: 0, justAnswered: 0 };
+}
+
+export const RequestWaits = {
+  encode(message: RequestWaits, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.fast !== 0) {
+      writer.uint32(8).uint32(message.fast);
+    }
+    if (message.medium !== 0) {
+      writer.uint32(16).uint32(message.medium);
+    }
+    if (message.slow !== 0) {
+      writer.uint32(24).uint32(message.slow);
+    }
+    if (message.abandoned !== 0) {
+      writer.uint32(32).uint32(message.abandoned);
+    }
+    if (message.abandonedSinceAnswer !== 0) {
+      writer.uint32(40).uint32(message.abandonedSinceAnswer);
+    }
+    if (message.held !== 0) {
+      writer.uint32(48).uint32(message.held);
+    }
+    if (message.waiting !== 0) {
+      writer.uint32(56).uint32(message.waiting);
+    }
+    if (message.justAnswered !== 0) {
+      writer.uint32(64).uint32(message.justAnswered);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RequestWaits {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRequestWaits() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.fast = reader.uint32();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.medium = reader.uint32();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.slow = reader.uint32();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.abandoned = reader.uint32();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.abandonedSinceAnswer = reader.uint32();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.held = reader.uint32();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.waiting = reader.uint32();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.justAnswered = reader.uint32();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RequestWaits>): RequestWaits {
+    return RequestWaits.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RequestWaits>): RequestWaits {
+    const message = createBaseRequestWaits() as any;
+    message.fast = object.fast ?? 0;
+    message.medium = object.medium ?? 0;
+    message.slow = object.slow ?? 0;
+    message.abandoned = object.abandoned ?? 0;
+    message.abandonedSinceAnswer = object.abandonedSinceAnswer ?? 0;
+    message.held = object.held ?? 0;
+    message.waiting = object.waiting ?? 0;
+    message.justAnswered = object.justAnswered ?? 0;
     return message;
   },
 };

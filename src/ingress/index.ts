@@ -22,7 +22,7 @@ import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
-import { RouteMeter, ServiceMeter, TaskMeter } from './meters.ts'
+import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
   certificateRequests,
@@ -34,6 +34,7 @@ import {
   warningsOf,
 } from '../shared/http-routes/index.ts'
 import type { Labels, Route, RouteSource } from '../shared/http-routes/index.ts'
+import { TaskMeter } from './task-meter.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 
@@ -148,8 +149,10 @@ export class HttpProxy implements AssignedProxy {
     return this.#serviceMeter.traffic(loads, this.#components.clock.monotonicMs())
   }
 
-  /** Returns how the tasks of recently changed services have answered. */
-  answers(): readonly TaskAnswers[] {
+  /** Returns how the tasks of recently changed services have answered. Call it once a second. */
+  async answers(): Promise<readonly TaskAnswers[]> {
+    const isReported = ({ targets }: Route): boolean => targets.some(({ id }) => this.#taskMeter.isReported(id))
+    this.#taskMeter.recordCounters(await this.#haproxy.counters(isReported))
     return this.#taskMeter.answers(this.#components.clock.monotonicMs())
   }
 
@@ -243,7 +246,7 @@ export class HttpProxy implements AssignedProxy {
       await this.#haproxy.remove()
       return
     }
-    this.#taskMeter.follow(this.#assignment.endpoints, this.#components.clock.monotonicMs())
+    this.#taskMeter.follow(this.#assignment, this.#components.clock.monotonicMs())
     const linked = linkRoutes(this.#sources(), this.#assignment.listeners.dashboardDomain)
     this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
     const routes = linked.map((route) => {

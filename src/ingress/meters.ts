@@ -1,14 +1,12 @@
-/** Turns HAProxy's log and counters into rates and latencies, for `essaim http ls`, the autoscaler and releases. */
-import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
+/** Turns HAProxy's log and counters into rates and latencies, for `essaim http ls` and the autoscaler. */
+import type { ServiceTraffic } from '../../proto/gen/usage.ts'
 import type { RouteFigures } from '../shared/api-types/http.ts'
-import type { HttpEndpoint } from './contract.ts'
-import { CONNECT_TIMEOUT_MS } from './haproxy/files.ts'
 import type { LoggedRequest, RouteLoad } from './haproxy/index.ts'
 
-const SLICE_MS = 10_000
+export const SLICE_MS = 10_000
 
 /** Values by key, for each of the last slices of time. Times are monotonic. */
-class SlidingWindow<T> {
+export class SlidingWindow<T> {
   readonly #count: number
   readonly #slices = new Map<number, Map<string, T>>()
 
@@ -64,58 +62,6 @@ export class RouteMeter {
       Latencies: tallies.flatMap(({ latencies }) => [...latencies]),
     }
   }
-}
-
-/** Two minutes: the old tasks' answers are still known when a release has watched the new ones. */
-const ANSWER_SLICES = 12
-
-type TaskOfService = Pick<TaskAnswers, 'serviceId' | 'taskId'>
-
-/** Counts the answers and errors of each task. See `TaskAnswers`. */
-export class TaskMeter {
-  /** By task id. */
-  readonly #window = new SlidingWindow<TaskAnswers>(ANSWER_SLICES)
-  /** By address. The proxy's log names a task by its address, which a later task may get too. */
-  #tasks = new Map<string, TaskOfService>()
-  /** When each service last got a new task. */
-  readonly #changedMs = new Map<string, number>()
-
-  /** @param endpoints the tasks that get requests, by service id */
-  follow(endpoints: ReadonlyMap<string, readonly HttpEndpoint[]>, nowMs: number): void {
-    const before = this.#tasks
-    this.#tasks = new Map()
-    for (const [serviceId, tasks] of endpoints) {
-      for (const { address, taskId = '' } of tasks) {
-        this.#tasks.set(address, { serviceId, taskId })
-        if (before.get(address)?.taskId !== taskId) this.#changedMs.set(serviceId, nowMs)
-      }
-    }
-  }
-
-  record(request: Pick<LoggedRequest, 'server' | 'status' | 'latencyMs' | 'durationMs'>, nowMs: number): void {
-    const { server, status, latencyMs, durationMs } = request
-    // A kernel accepts or refuses a connection at once. Silence comes from a dead node, and says nothing about the program.
-    if (status === 503 && latencyMs < 0 && durationMs >= CONNECT_TIMEOUT_MS) return
-    const task = this.#tasks.get(server.slice(0, server.lastIndexOf(':')))
-    if (task === undefined) return
-    const slice = this.#window.current(nowMs)
-    slice.set(task.taskId, add({ ...task, requests: 1, errors: status >= 500 ? 1 : 0 }, slice.get(task.taskId)))
-  }
-
-  answers(nowMs: number): readonly TaskAnswers[] {
-    for (const [serviceId, atMs] of this.#changedMs)
-      if (nowMs - atMs > ANSWER_SLICES * SLICE_MS) this.#changedMs.delete(serviceId)
-    if (this.#changedMs.size === 0) return []
-    const sums = new Map<string, TaskAnswers>()
-    for (const each of this.#window.all(nowMs).flatMap((slice) => [...slice.values()]))
-      if (this.#changedMs.has(each.serviceId)) sums.set(each.taskId, add(each, sums.get(each.taskId)))
-    return [...sums.values()]
-  }
-}
-
-function add(answers: TaskAnswers, more: TaskAnswers | undefined): TaskAnswers {
-  if (more === undefined) return answers
-  return { ...answers, requests: answers.requests + more.requests, errors: answers.errors + more.errors }
 }
 
 /** Returns a percentile of the latencies, in milliseconds. `share` is 0.99 for p99. Returns null without requests. */

@@ -150,6 +150,7 @@ function toHttpService(service: Service, view: ReadView): HttpService {
   const labels = routeLabels(all)
   const paths = usersFiles(labels)
   const ports = (service.spec?.endpoint?.ports ?? []).filter(({ protocol }) => protocol === PortProtocol.TCP)
+  const monitorNs = service.spec?.update?.monitorNs
   const converted: HttpService = {
     id: service.id,
     name: service.spec?.annotations?.name ?? '',
@@ -159,6 +160,7 @@ function toHttpService(service: Service, view: ReadView): HttpService {
     userFiles: Object.fromEntries(paths.map((path) => [path, usersIn(secretFor(path, service, view))])),
     autoscaled: Object.keys(all).some((key) => key.startsWith('essaim.scale.')),
     scalesToZero: all['essaim.scale.min'] === '0',
+    ...(monitorNs !== undefined && { monitorNs }),
   }
   // A result with user files is not cached, because their secrets can change without a change of the service.
   if (paths.length === 0) cache.set(service, converted)

@@ -120,6 +120,18 @@ test('a release that answers with status 500 goes back as a whole', async () => 
   await assertVersionEverywhere(current)
 })
 
+test('a release whose requests hang goes back as a whole', async () => {
+  using _version = project.edit('app/version', () => 'hangs')
+  using _bug = project.edit('app/page.sh', () => 'exec sleep 600')
+  {
+    using _load = startLoad(cluster, [page()], 5)
+    const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+    assert.equal(status, 1)
+    assert.match(stderr, /has failed: the new tasks of shop_web left \d+ of \d+ requests without an answer/)
+  }
+  await assertVersionEverywhere(current)
+})
+
 test('a migration that fails leaves the services alone', async () => {
   using _version = project.edit('app/version', () => 'unmigrated')
   using _bug = project.edit('migrations/2.sql', () => 'ALTER TABLE nothing ADD COLUMN price int;')

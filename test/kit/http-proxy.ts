@@ -62,7 +62,10 @@ export class TestProxy implements AsyncDisposable {
     return this.proxy.assign({
       listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [], redirectsToHttps: false },
       endpoints: new Map(
-        services.map(({ id, addresses }) => [id, addresses.map((address) => ({ name: id, address }))]),
+        services.map(({ id, addresses }) => [
+          id,
+          addresses.map((address) => ({ name: id, address, taskId: `${id}@${address}` })),
+        ]),
       ),
       services,
       certificates: [],

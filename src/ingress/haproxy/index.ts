@@ -21,13 +21,13 @@ import { Launcher, type MemoryFolders } from './launcher.ts'
 import { listEntry, formatPem, planChange, planStart } from './layout.ts'
 import type { Backend, Wanted, WantedRoute } from './layout.ts'
 import { isFree } from './ports.ts'
-import { HaproxyProcess, type ProcessListener, type RouteLoad } from './process.ts'
+import { HaproxyProcess, type ProcessListener, type RouteLoad, type ServerCounters } from './process.ts'
 import { toProfile } from './profile.ts'
 import { Quarantine } from './quarantine.ts'
 import { fingerprint, socketFile } from './syntax.ts'
 
 export type { MemoryFolders } from './launcher.ts'
-export type { LoggedRequest, RouteLoad } from './process.ts'
+export type { LoggedRequest, RouteLoad, ServerCounters } from './process.ts'
 
 export interface ProxyState {
   readonly listeners: HttpListeners
@@ -139,6 +139,11 @@ export class Haproxy {
   /** Returns the load of the chosen routes. A route occurs once for each process. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
     return (await Promise.all(this.#processes().map((process) => process.load(isChosen).catch(() => [])))).flat()
+  }
+
+  /** Returns the counters of the servers of the chosen routes. A server occurs once for each route and process. */
+  async counters(isChosen: (route: Route) => boolean): Promise<readonly ServerCounters[]> {
+    return (await Promise.all(this.#processes().map((process) => process.counters(isChosen).catch(() => [])))).flat()
   }
 
   /** Asks HAProxy which route a request would take. No task sees the request. */

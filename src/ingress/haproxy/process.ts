@@ -41,6 +41,19 @@ export interface RouteLoad {
   readonly waiting: number
 }
 
+export interface ServerCounters {
+  /** `address:port` of the task. */
+  readonly server: string
+  /** Responses that have begun since the server was added. */
+  readonly answered: number
+  /** Open requests whose response has not begun. It is too low after clients have broken off responses. */
+  readonly waiting: number
+}
+
+/** Columns of `show stat` (management guide, section 9.1). */
+const RESPONSE_COLUMNS = ['hrsp_1xx', 'hrsp_2xx', 'hrsp_3xx', 'hrsp_4xx', 'hrsp_5xx', 'hrsp_other']
+const FAILURE_COLUMNS = ['cli_abrt', 'econ', 'eresp', 'wretr', 'wredis']
+
 /** A line in the `log-format` of frontends.ts. */
 const LOG_LINE = /^(\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
 
@@ -162,6 +175,19 @@ export class HaproxyProcess {
       const sum = (key: 'requests' | 'active'): number =>
         (byBackend.get(backend) ?? []).reduce((total, server) => total + server[key], 0)
       return { route, requests: sum('requests'), active: sum('active'), waiting: waiting.get(backend)?.length ?? 0 }
+    })
+  }
+
+  /** Returns the counters of each server of the chosen routes. */
+  async counters(isChosen: (route: Route) => boolean): Promise<readonly ServerCounters[]> {
+    const chosen = this.#routes.entries().filter(([, route]) => isChosen(route))
+    const rows = await this.#api.statistics(new Set(chosen.map(([backend]) => backend)))
+    return rows.map((row) => {
+      const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
+      const answered = sum(RESPONSE_COLUMNS)
+      // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
+      const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - sum(FAILURE_COLUMNS))
+      return { server: row('svname'), answered, waiting: Math.max(0, waiting) }
     })
   }
 

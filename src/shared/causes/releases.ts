@@ -32,11 +32,13 @@ export interface RequestCounts {
 
 type Cause<Code extends string, Facts = unknown> = { readonly code: Code } & Facts
 
+export type TrafficFailure = Cause<'server-errors' | 'no-answers' | 'slow-answers', RequestCounts>
+
 export type ReleaseCause =
   | Cause<'task-failed' | 'job-failed' | 'cannot-start', OfTask & { readonly task: TaskError }>
   /** `task-ended`: with the exit code 0, although it is no job. */
   | Cause<'task-ended' | 'task-interrupted' | 'job-interrupted' | 'update-paused', OfTask>
-  | Cause<'server-errors', OfTask & RequestCounts>
+  | (TrafficFailure & OfTask)
   /** Without `reason`, the dependency is gone, or its own step has failed. */
   | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
   | Cause<'build-failed' | 'upgrade-failed', OfService & Quoting>
@@ -105,6 +107,10 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return `the update of ${cause.service} has stopped, because a new task has failed`
     case 'server-errors':
       return `the new tasks of ${cause.service} answered ${formatShare(cause)} with a server error${formatOldShare(cause)}`
+    case 'no-answers':
+      return `the new tasks of ${cause.service} left ${formatShare(cause)} without an answer${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
+    case 'slow-answers':
+      return `the new tasks of ${cause.service} needed more than 2 s for ${formatShare(cause)}${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
     case 'dependency-failed':
       return `${cause.service} waits for ${cause.dependency}, but ${cause.reason ? formatReleaseCause(cause.reason) : 'it has failed'}`
     case 'build-failed':
@@ -142,6 +148,8 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return 'a later change came before all its tasks had started'
   }
 }
+
+const SLOW_START_ADVICE = 'if the program only starts slowly, give it a healthcheck'
 
 const formatUser = (user: string): string => (user === '' ? '' : ` by ${user}`)
 

@@ -11,7 +11,8 @@ import type { CreateWorkerFeature } from './contract.ts'
 export interface TrafficSource {
   /** Returns the services that have requests now, or had any since the previous call. Calls never overlap. */
   sample(): Promise<readonly ServiceTraffic[]>
-  answers(): readonly TaskAnswers[]
+  /** Returns how the tasks of recently changed services have answered. It is called once in each period. */
+  answers(): Promise<readonly TaskAnswers[]>
   /** Sets the function to call when a request starts to wait for a service without tasks. Replaces an earlier one. */
   onWaiting(listener: () => void): void
 }
@@ -59,6 +60,7 @@ export class UsageReporter {
   /** The last readings of each task's processor time, oldest first. */
   #counters = new Map<string, readonly { readonly cpuNs: number; readonly atMs: number }[]>()
   #tasks: readonly TaskUsage[] = []
+  #answers: readonly TaskAnswers[] = []
   #ticker: Timer | undefined
   #isMeasuring = false
   #isReporting = false
@@ -88,6 +90,7 @@ export class UsageReporter {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
     this.#tasks = await this.#measureTasks()
+    this.#answers = (await this.#components.traffic?.answers().catch((error: unknown) => this.#failed(error))) ?? []
     this.#isMeasuring = false
     await this.#report()
   }
@@ -116,8 +119,7 @@ export class UsageReporter {
     if (this.#isReporting || this.#ticker === undefined) return
     this.#isReporting = true
     const traffic = await this.#components.traffic?.sample().catch((error: unknown) => this.#failed(error))
-    const answers = this.#components.traffic?.answers() ?? []
-    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], answers }
+    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], answers: this.#answers }
     const isEmpty = Object.values(report).every((list: readonly unknown[]) => list.length === 0)
     if (!isEmpty || !this.#wasEmpty) this.#components.send(report)
     this.#wasEmpty = isEmpty

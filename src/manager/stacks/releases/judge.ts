@@ -11,7 +11,7 @@ import { sortByNeeds } from './order.ts'
 import { excusedUntilMs, SERVER_START_MS } from './outages.ts'
 import { hasEnded, isWrite } from './records.ts'
 import type { Run } from './run.ts'
-import { judgeTraffic, isJudgedByTraffic } from './traffic.ts'
+import { judgeTraffic, isJudgedByTraffic, awaitsEvidence } from './traffic.ts'
 
 /** The proxies report their counts every second, and a small site needs some seconds for enough requests. */
 const WATCH_REQUESTS_MS = 10_000
@@ -106,7 +106,7 @@ function migratedAtMs(run: Run, job: ReleaseStep, client: ReleaseStep): number {
   return Math.max(0, ...tasks.map(changedAtMs))
 }
 
-/** Returns true when all new tasks of the step have run for long enough. */
+/** Returns true when all new tasks of the step have run for long enough, and their requests leave no doubt. */
 export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boolean {
   if (!isSettled(census)) return false
   const watchMs = chooseWatchMs(run, step, census.service)
@@ -115,7 +115,7 @@ export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boole
   if (run.nowMs - informedSinceMs < Math.min(watchMs, WATCH_REQUESTS_MS)) return false
   const running = census.slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
   if (running.some(({ nodeId }) => run.view.get('node', nodeId)?.status?.state === NodeState.UNKNOWN)) return false
-  return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs)
+  return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs) && !awaitsEvidence(run, step)
 }
 
 function chooseWatchMs(run: Run, step: ReleaseStep, service: Service): number {

@@ -14,9 +14,9 @@ import { shorten } from '../../history/changes.ts'
 import type { WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { isAwaited } from '../../volumes/index.ts'
-import type { Answers } from './answers.ts'
 import type { Circumstances } from './observe.ts'
 import { contentOf, findService, isChange } from './records.ts'
+import type { TrafficMemory } from './traffic-memory.ts'
 import type { Writer } from './writes.ts'
 
 /** Further notes are dropped. */
@@ -24,7 +24,7 @@ export const MAX_NOTES = 50
 
 const MAX_ERROR_LENGTH = 1_000
 
-/** What the leader has seen of lost nodes during one release: see outages.ts. The next leader starts without it. */
+/** What the leader has seen of lost nodes and of requests during one release. The next leader starts without it. */
 export class RunMemory {
   /** Since then, the new tasks seem to fail. */
   failsSinceMs: number | undefined
@@ -33,12 +33,10 @@ export class RunMemory {
   lostNodes = ''
   /** By the name of a step. */
   readonly excusedUntilMs = new Map<string, number>()
-  /** The counts that are not judged, by the ids of the proxy's node and of the task. */
-  readonly ignoredAnswers = new Map<string, Answers>()
-  /** When errors were last added to them. */
+  /** By the name of a step. */
+  readonly traffic = new Map<string, TrafficMemory>()
+  /** When bad answers were last ignored because of an outage. */
   ignoredAtMs = 0
-  /** The names of the steps with `lostDependency`, while the feature level does not allow that field. */
-  readonly lostDependencies = new Set<string>()
 }
 
 export interface RunContext extends Circumstances {

@@ -1,28 +1,27 @@
 /** Judges the new tasks of a service by what the proxies report about their requests. */
 import { TaskState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.ts'
-import type { TaskAnswers } from '../../../../proto/gen/usage.ts'
-import type { ReleaseCause, RequestCounts } from '../../../shared/causes/releases.ts'
+import { RequestWaits } from '../../../../proto/gen/usage.ts'
+import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
 import { keepsCauses } from '../../causes.ts'
 import { hasRoutes } from '../../http-services.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
-import { isWorse, MIN_REQUESTS, subtractAnswers, sumAnswers, type Answers } from './answers.ts'
+import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
 import type { TaskCensus } from './observe.ts'
 import { isUnsteady, listHitServices } from './outages.ts'
 import type { Run } from './run.ts'
+import { type TaskReport, type LastingSymptom, TrafficMemory } from './traffic-memory.ts'
+import { listSymptoms, sumWaits } from './waits.ts'
 
-/** What one proxy reports about one task. */
-interface TaskReport extends TaskAnswers {
-  /** The ids of the proxy's node and of the task. */
-  readonly key: string
-}
+/** A shorter wait for evidence is not worth a note. */
+const NOTABLE_WAIT_MS = 3_000
 
 interface Traffic {
   readonly newTasks: readonly Task[]
   readonly ofOldTasks: readonly TaskReport[]
   readonly ofNewTasks: readonly TaskReport[]
-  /** Without the new tasks that have lost their node. A machine that shuts down refuses connections. */
+  /** Without outages, and without the new tasks that have lost their node. A machine that shuts down refuses connections. */
   readonly judged: readonly TaskReport[]
 }
 
@@ -31,26 +30,53 @@ export function isJudgedByTraffic(run: Run, { name }: ReleaseStep, service: Serv
   return !run.creates(name) && hasRoutes(service, run.view)
 }
 
-/** Returns a cause if the new tasks serve their requests clearly worse than the old ones did. */
+/** Returns a cause if the new tasks serve their requests clearly worse than the old ones did. Call it in every round. */
 export function judgeTraffic(run: Run, step: ReleaseStep, census: TaskCensus): ReleaseCause | undefined {
   if (!isJudgedByTraffic(run, step, census.service)) return undefined
+  const memory = memoryOf(run, step)
   const traffic = readTraffic(run, step, census)
-  if (isUnsteady(run) && countAnswers(run, traffic.ofNewTasks).errors > 0) {
-    for (const report of traffic.ofNewTasks) run.memory.ignoredAnswers.set(report.key, report)
-    run.memory.ignoredAtMs = run.nowMs
-    run.note(`the server errors of ${step.name} were not counted while a node of the stack was silent`)
+  if (isUnsteady(run)) {
+    ignoreOutage(run, step, traffic)
     return undefined
   }
 
-  const failure = compareErrors(run, traffic)
+  memory.setSymptoms(listSymptoms(waitsOf(traffic.ofOldTasks), waitsOf(traffic.judged)), run.nowMs)
+  const overdue = memory.symptoms.filter((symptom) => isOverdue(run, symptom))
+  const failure = compareErrors(traffic) ?? overdue.find((symptom) => symptom.failure)?.failure
   if (failure === undefined || hasLostDependency(run, step)) return undefined
   const running = traffic.newTasks.find((task) => stateOf(task) === TaskState.RUNNING)
   return { ...failure, service: step.name, taskId: running?.id ?? '' }
 }
 
-function compareErrors(run: Run, traffic: Traffic): (RequestCounts & { readonly code: 'server-errors' }) | undefined {
+const isOverdue = ({ nowMs }: Run, { sinceMs, limitMs }: LastingSymptom): boolean => nowMs - sinceMs >= limitMs
+
+/** Discards the bad answers so far, and lets the watch begin again. */
+function ignoreOutage(run: Run, step: ReleaseStep, { ofOldTasks, ofNewTasks }: Traffic): void {
+  const memory = memoryOf(run, step)
+  memory.setSymptoms([], run.nowMs)
+  const counted = ofNewTasks.map((report) => memory.withoutIgnored(report))
+  const hasErrors = sumAnswers(counted).errors > 0
+  if (!hasErrors && listSymptoms(waitsOf(ofOldTasks), waitsOf(counted)).length === 0) return
+  memory.ignore(ofNewTasks)
+  run.memory.ignoredAtMs = run.nowMs
+  const what = hasErrors ? 'server errors' : 'waiting requests'
+  run.note(`the ${what} of ${step.name} were not counted while a node of the stack was silent`)
+}
+
+/** Returns true while waiting requests leave it open whether the new tasks work. Call it when their watch would end. */
+export function awaitsEvidence(run: Run, step: ReleaseStep): boolean {
+  const memory = memoryOf(run, step)
+  const open = memory.symptoms.filter((symptom) => !isOverdue(run, symptom))
+  if (open.length === 0) memory.hasEvidence = true
+  if (memory.hasEvidence && open.every(({ failure }) => failure === undefined)) return false
+  if (open.some(({ sinceMs }) => run.nowMs - sinceMs >= NOTABLE_WAIT_MS))
+    run.note(`${step.name} was watched for longer, because requests waited for its answers`)
+  return true
+}
+
+function compareErrors(traffic: Traffic): TrafficFailure | undefined {
   const old = sumAnswers(traffic.ofOldTasks)
-  const fresh = countAnswers(run, traffic.judged)
+  const fresh = sumAnswers(traffic.judged)
   if (!isWorse(old, fresh)) return undefined
   return {
     code: 'server-errors',
@@ -64,7 +90,7 @@ function compareErrors(run: Run, traffic: Traffic): (RequestCounts & { readonly 
 /** Says so if the requests were too few to judge the service by. */
 export function noteFewRequests(run: Run, step: ReleaseStep, census: TaskCensus): void {
   if (!isJudgedByTraffic(run, step, census.service)) return
-  const { requests } = countAnswers(run, readTraffic(run, step, census).judged)
+  const { requests } = sumAnswers(readTraffic(run, step, census).judged)
   if (requests < MIN_REQUESTS)
     run.note(`${step.name} got too few requests to judge its answers, so only its health was checked`)
 }
@@ -74,24 +100,31 @@ function readTraffic(run: Run, step: ReleaseStep, { service, slots }: TaskCensus
   const newIds = new Set(newTasks.map(({ id }) => id))
   const judgedIds = new Set(newTasks.filter((task) => !hasLostNode(run, task)).map(({ id }) => id))
   const reports = listReports(run, service)
+  const old = reports.filter(({ taskId }) => !newIds.has(taskId) && ranPreviousVersion(run, step, taskId))
+  const memory = memoryOf(run, step)
   return {
     newTasks,
-    ofOldTasks: reports.filter(({ taskId }) => !newIds.has(taskId) && ranPreviousVersion(run, step, taskId)),
+    ofOldTasks: memory.keepOld(old),
     ofNewTasks: reports.filter(({ taskId }) => newIds.has(taskId)),
-    judged: reports.filter(({ taskId }) => judgedIds.has(taskId)),
+    judged: reports.filter(({ taskId }) => judgedIds.has(taskId)).map((report) => memory.withoutIgnored(report)),
   }
 }
 
 function listReports(run: Run, { id }: Service): readonly TaskReport[] {
   return [...run.context.usage.reports()].flatMap(([nodeId, { answers }]) =>
-    answers.filter(({ serviceId }) => serviceId === id).map((each) => ({ ...each, key: `${nodeId} ${each.taskId}` })),
+    answers
+      .filter(({ serviceId }) => serviceId === id)
+      .map((each) => ({ ...each, waits: each.waits ?? RequestWaits.create(), key: `${nodeId} ${each.taskId}` })),
   )
 }
 
-/** Adds up the answers, without those from the time of an outage. */
-function countAnswers({ memory }: Run, reports: readonly TaskReport[]): Answers {
-  return sumAnswers(reports.map((report) => subtractAnswers(report, memory.ignoredAnswers.get(report.key))))
+function memoryOf({ memory }: Run, { name }: ReleaseStep): TrafficMemory {
+  const known = memory.traffic.get(name) ?? new TrafficMemory()
+  memory.traffic.set(name, known)
+  return known
 }
+
+const waitsOf = (reports: readonly TaskReport[]): RequestWaits => sumWaits(reports.map(({ waits }) => waits))
 
 function hasLostNode({ view }: Run, task: Task): boolean {
   return isLost(view.get('node', task.nodeId)) || (isDead(task) && !hasCrashed(task))
@@ -109,10 +142,10 @@ function ranPreviousVersion(run: Run, { name }: ReleaseStep, taskId: string): bo
 
 /** Returns true if a service that the step needs has lost a node at any time during the release. */
 function hasLostDependency(run: Run, step: ReleaseStep): boolean {
-  if (step.lostDependency === true || run.memory.lostDependencies.has(step.name)) return true
+  if (step.lostDependency === true || memoryOf(run, step).hasLostDependency) return true
   if (listHitServices(run, step).length === 0) return false
   if (keepsCauses(run.view)) run.changeStep(step, { lostDependency: true })
-  else run.memory.lostDependencies.add(step.name)
+  else memoryOf(run, step).hasLostDependency = true
   run.note(`the server errors of ${step.name} were not judged, because a service that it needs has lost its node`)
   return true
 }

@@ -37,7 +37,7 @@ test('a node is silent while idle, and merges the reports of waiting requests', 
     logger: silentLogger,
     traffic: {
       sample: () => Promise.resolve(traffic),
-      answers: () => [],
+      answers: async () => [],
       onWaiting: (listener) => (waiting = listener),
     },
     runners: () => [],

@@ -1,0 +1,164 @@
+/** Generated versions of a site are released under generated traffic. `ESSAIM_TEST_RUNS` searches with more and new cases. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { UpdateOrder } from '../../../../../proto/gen/objects.ts'
+import { findReleaseCause } from '../../../../../src/shared/causes/releases.ts'
+import { ReleaseScene, type ServiceSketch } from '../../../../sim/release-scene.ts'
+import { VisitedSite, type Program, type Visitors } from '../../../../sim/release-visitors.ts'
+
+const RUNS = process.env['ESSAIM_TEST_RUNS']
+const OPTIONS = { endOnFailure: true, ...(RUNS === undefined ? { numRuns: 3, seed: 1 } : { numRuns: Number(RUNS) }) }
+const HOUR_MS = 3_600_000
+const FAST: Program = () => 30
+
+interface Site extends Visitors {
+  readonly replicas: number
+  readonly order: UpdateOrder
+}
+
+const SITE = {
+  replicas: fc.integer({ min: 1, max: 3 }),
+  order: fc.constantFrom(UpdateOrder.START_FIRST, UpdateOrder.STOP_FIRST),
+  pagesPerSecond: fc.constantFrom(0.5, 2, 10, 40),
+  loops: fc.constantFrom(0, 0, 3),
+  pollers: fc.constantFrom(0, 0, 1, 12),
+  pollMs: fc.constantFrom(5_000, 25_000, 55_000),
+  timeoutMs: fc.constantFrom(1_000, 5_000, 15_000, HOUR_MS),
+}
+const sites = fc.record(SITE)
+const busySites = fc.record({
+  ...SITE,
+  pagesPerSecond: fc.constantFrom(10, 40),
+  loops: fc.constant(0),
+  pollers: fc.constantFrom(0, 1),
+})
+const STEADY: Site = {
+  replicas: 1,
+  order: UpdateOrder.START_FIRST,
+  pagesPerSecond: 5,
+  loops: 0,
+  pollers: 0,
+  pollMs: 0,
+  timeoutMs: HOUR_MS,
+}
+
+async function begin(site: Site, old: Program, fresh: Program, change: ServiceSketch = {}) {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const web = {
+    host: 'shop.test',
+    replicas: site.replicas,
+    update: { order: site.order },
+    constraint: 'node.hostname==w1',
+  }
+  const db = { image: 'postgres:16', folder: '/srv/db', constraint: 'node.hostname==w2' }
+  await scene.deploy({ services: { web, db } })
+  new VisitedSite(scene, site, (request) => (request.image === 'app:1' ? old : fresh)(request)).start()
+  await scene.run(40_000)
+  return { scene, begun: await scene.begin({ services: { web: { ...web, image: 'app:2', ...change }, db } }) }
+}
+
+/** Returns the code of the release's cause, or `complete`. */
+async function release(...settings: Parameters<typeof begin>): Promise<string> {
+  const { scene, begun } = await begin(...settings)
+  const { State } = await scene.end(begun)
+  assert.equal(scene.imageOf('shop_web'), State === 'complete' ? 'app:2' : 'app:1')
+  return findReleaseCause(scene.view.get('release', 'shop/2') ?? assert.fail())?.code ?? State
+}
+
+/** Checks the outcome for generated sites, each with a number in the range. */
+function check(
+  from: fc.Arbitrary<Site>,
+  range: fc.IntegerConstraints,
+  outcome: RegExp,
+  run: (site: Site, value: number) => Promise<string>,
+) {
+  return fc.assert(
+    fc.asyncProperty(from, fc.integer(range), async (site, value) => assert.match(await run(site, value), outcome)),
+    OPTIONS,
+  )
+}
+
+test('a version that hangs, at once or after some seconds, goes back', () =>
+  check(sites, { min: 0, max: 5_000 }, /no-answers/, (site, afterMs) =>
+    release(site, FAST, ({ taskAgeMs }) => (taskAgeMs < afterMs ? 30 : Infinity)),
+  ))
+
+test('a version in which some pages hang goes back', () =>
+  check(busySites, { min: 20, max: 90 }, /no-answers/, (site, percent) =>
+    release(site, FAST, ({ page }) => (page * 100 < percent ? Infinity : 30)),
+  ))
+
+test('a version that needs seconds for each page goes back', () =>
+  check(
+    fc.oneof(busySites, fc.record({ ...SITE, pollers: fc.constant(0) })),
+    { min: 2_100, max: 30_000 },
+    /slow-answers|no-answers/,
+    (site, workMs) => release(site, FAST, () => workMs),
+  ))
+
+test('a version that starts slowly behind its open port goes back', () =>
+  check(busySites, { min: 12_000, max: 60_000 }, /slow-answers|no-answers/, (site, startMs) =>
+    release(site, FAST, ({ taskAgeMs }) => Math.max(30, startMs - taskAgeMs)),
+  ))
+
+test('a version that crashes at any time of the watch goes back', () =>
+  check(sites, { min: 100, max: 9_900 }, /task-failed|server-errors/, (site, runsMs) =>
+    release(site, FAST, FAST, { exits: 1, runsMs }),
+  ))
+
+test('a version with the same long polls is complete', () => {
+  const polled = fc.record({
+    ...SITE,
+    pagesPerSecond: fc.constantFrom(0, 0.1, 2, 40),
+    pollers: fc.integer({ min: 1, max: 60 }),
+  })
+  return check(polled, { min: 1, max: 300 }, /complete/, (site, seconds) =>
+    release({ ...site, pollMs: seconds * 1_000 }, FAST, FAST),
+  )
+})
+
+test('a version that is only a little slower is complete, however slow both are', () =>
+  check(sites, { min: 1, max: 100 }, /complete/, (site, tenths) =>
+    release(
+      { ...site, timeoutMs: HOUR_MS },
+      ({ page }) => (0.5 + page) * tenths * 100,
+      ({ page }) => (0.5 + page) * tenths * 130,
+    ),
+  ))
+
+test('a version is complete if the same pages hung before', () =>
+  check(sites, { min: 1, max: 100 }, /complete/, (site, percent) => {
+    const program: Program = ({ page }) => (page * 100 < percent ? Infinity : 30)
+    return release(site, program, program)
+  }))
+
+test('a version that warms up for a moment is complete', () =>
+  check(sites, { min: 0, max: 4_000 }, /complete/, (site, startMs) =>
+    release({ ...site, timeoutMs: 15_000 }, FAST, ({ taskAgeMs }) => Math.max(30, startMs - taskAgeMs)),
+  ))
+
+test('without any request, health decides', async () => {
+  assert.equal(await release({ ...STEADY, pagesPerSecond: 0 }, FAST, () => Infinity), 'complete')
+})
+
+test('a single visitor who never gets an answer fails the release', async () => {
+  assert.equal(await release({ ...STEADY, pagesPerSecond: 0, loops: 1 }, FAST, () => Infinity), 'no-answers')
+})
+
+test('requests are judged for the whole of a long monitor period', async () => {
+  const hangsLate: Program = ({ taskAgeMs }) => (taskAgeMs < 170_000 ? 30 : Infinity)
+  assert.equal(await release(STEADY, FAST, hangsLate, { update: { monitorNs: 180e9 } }), 'no-answers')
+})
+
+test("requests that hang because the database's node is lost are no failure", async () => {
+  let workMs = 30
+  const { scene, begun } = await begin(STEADY, FAST, () => workMs)
+  await scene.run(4_000)
+  scene.running('shop_db')[0]?.worker.crash(true)
+  workMs = Infinity
+  const { State, Notes } = await scene.end(begun)
+  assert.equal(State, 'complete')
+  assert.match(Notes.join(), /a service that it needs has lost its node/)
+})
