@@ -2,6 +2,7 @@
 import { globSync } from 'node:fs'
 import tseslint from 'typescript-eslint'
 import { importDirection } from './scripts/import-rules.js'
+import { noTextDecisions } from './scripts/text-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
@@ -116,6 +117,34 @@ const oneAssignment = {
   },
 }
 
+/** The files in which the texts of other programs enter, each with these programs. They turn the texts into codes. */
+const TRANSLATORS = {
+  'src/shared/causes/foreign-texts.ts': 'Docker, and earlier builds of Essaim',
+  'src/api/control-client.ts': 'grpc-js',
+  'src/api/json-body.ts': 'JSON.parse',
+  'src/cli/client-errors.ts': "Docker, and Go's HTTP server",
+  'src/cli/migrate/transfer/images.ts': 'docker load, and the OCI runtime',
+  'src/data/backup/{restic,settings}.ts': 'restic',
+  'src/data/backup/target/rclone.ts': 'rclone',
+  'src/engine/build/buildkit/trace.ts': "the progress of a pull, in Docker's format",
+  'src/engine/lifecycle/start-error.ts': 'crun and runc',
+  'src/ingress/haproxy/launcher.ts': 'HAProxy',
+  'src/machines/preflight/{firewall,kernel,limits,ports}.ts': 'nft, iptables, ip, sh and /proc',
+  'src/manager/automation/schedule-policy.ts': 'the parser of cron expressions',
+  'src/manager/rpc/{leader-proxy,status}.ts': 'grpc-js',
+  'src/monitoring/alerts/deliver.ts': 'OpenSSL',
+  'src/runtime/layers/extract.ts': 'bwrap',
+  'src/shared/base/web-request.ts': 'Node.js',
+  'src/stacks/git/follower.ts': 'git and ssh',
+  'src/worker/state/level-database.ts': 'LevelDB',
+}
+
+const NO_TEXT_DECISIONS = {
+  files: ['src/**/*.ts', 'dashboard/src/**/*.{ts,tsx}'],
+  ignores: Object.keys(TRANSLATORS),
+  rules: { 'essaim/no-text-decisions': 'error' },
+}
+
 const IMPORTS = {
   files: ['src/**/*.ts'],
   rules: {
@@ -131,7 +160,7 @@ export default tseslint.config(
   { ignores: ['proto/gen/**', 'dist/**', 'node_modules/**'] },
   {
     files: ['**/*.{ts,tsx}'],
-    plugins: { essaim: { rules: { 'import-direction': importDirection, 'one-assignment': oneAssignment } } },
+    plugins: { essaim: { rules: { 'import-direction': importDirection, 'one-assignment': oneAssignment, 'no-text-decisions': noTextDecisions } } },
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
@@ -160,6 +189,7 @@ export default tseslint.config(
   ONE_RUNNER,
   HOSTILE_TREES,
   PAGE,
+  NO_TEXT_DECISIONS,
   {
     files: PURE,
     rules: {

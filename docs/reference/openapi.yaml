@@ -2854,6 +2854,19 @@ components:
         - Warning
         - Backups
       description: The cluster's state, its images, or a volume.
+    Cause:
+      type: object
+      properties:
+        Code:
+          type: string
+        Facts:
+          type: object
+          additionalProperties: {}
+      required:
+        - Code
+        - Facts
+      description: What an error means, for programs. docs/reference/causes.md lists the codes and their facts. Later versions
+        add codes.
     ClusterRestoreRequest:
       type: object
       properties:
@@ -3162,6 +3175,9 @@ components:
         Text:
           type: string
           description: 'One sentence, without a full stop: "anna updated shop_web to version 4".'
+        Quote:
+          description: The task's own error, which may quote its spec. Only deployers and admins get it, also at the end of `Text`.
+          type: string
         Service:
           type: string
         Stack:
@@ -3181,6 +3197,9 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/FieldChange"
+        Removed:
+          description: The service was removed.
+          type: boolean
         Logs:
           description: The last lines that a failed task has written.
           type: array
@@ -4097,6 +4116,12 @@ components:
         Message:
           type: string
           description: "One sentence: what is wrong, and why."
+        Reason:
+          description: The part of `Message` that says why, if it has one.
+          type: string
+        CauseCode:
+          description: "For a problem that a task or a release shows: the code of its cause."
+          type: string
         Advice:
           type: string
           description: "One sentence: what to do. Commands are in double quotes."
@@ -4264,6 +4289,9 @@ components:
         Error:
           description: Why it has failed, in one sentence.
           type: string
+        Cause:
+          description: The same for programs.
+          $ref: "#/components/schemas/Cause"
         FailedTask:
           description: The task that made it fail. Its log has the details.
           type: string
@@ -5180,6 +5208,9 @@ components:
         Backup:
           type: string
           description: The state of its backups. '' without backups.
+        HasBackup:
+          description: There is a backup, and nothing is known to be wrong with it.
+          type: boolean
         MustMove:
           type: boolean
           description: A drain or a constraint requires it on another node.

@@ -141,6 +141,10 @@ export interface VolumeDetails {
   readonly mustMove: boolean;
   /** The state of its backups; "" without backups. */
   readonly backup: string;
+  /** It has a backup that can be relied on. */
+  readonly hasBackup?:
+    | boolean
+    | undefined;
   /** Of the nodes with copies, by id. */
   readonly hostnames: { [key: string]: string };
   /** How far each copy is behind, by node id. Only the leader knows it, and only while the owner reports. */
@@ -1069,6 +1073,7 @@ function createBaseVolumeDetails(): VolumeDetails {
     inUse: false,
     mustMove: false,
     backup: "",
+    hasBackup: undefined,
     hostnames: {},
     lagsMs: {},
   };
@@ -1093,6 +1098,9 @@ export const VolumeDetails = {
     }
     if (message.backup !== "") {
       writer.uint32(50).string(message.backup);
+    }
+    if (message.hasBackup !== undefined) {
+      writer.uint32(480).bool(message.hasBackup);
     }
     Object.entries(message.hostnames).forEach(([key, value]) => {
       VolumeDetails_HostnamesEntry.encode({ key: key as any, value }, writer.uint32(322).fork()).ldelim();
@@ -1152,6 +1160,13 @@ export const VolumeDetails = {
 
           message.backup = reader.string();
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.hasBackup = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -1194,6 +1209,7 @@ export const VolumeDetails = {
     message.inUse = object.inUse ?? false;
     message.mustMove = object.mustMove ?? false;
     message.backup = object.backup ?? "";
+    message.hasBackup = object.hasBackup ?? undefined;
     message.hostnames = Object.entries(object.hostnames ?? {}).reduce<{ [key: string]: string }>(
       (acc, [key, value]) => {
         if (value !== undefined) {

@@ -825,6 +825,8 @@ export interface ImageUpdateStatus {
   readonly answeredRequests: number;
   /** Only IssueWebhook returns it. */
   readonly webhookToken: string;
+  /** `message` is an error. Absent before feature level 8. */
+  readonly hasFailed?: boolean | undefined;
 }
 
 export interface Service {
@@ -914,6 +916,10 @@ export interface ServiceVersions_Version {
   readonly user: string;
   /** Completes "the service was …", such as "rolled back to version 3". */
   readonly cause: string;
+  /** Absent before feature level 8. */
+  readonly isRollback?:
+    | boolean
+    | undefined;
   /** Without the registry's login. Absent if it is too large. */
   readonly spec: ServiceSpec | undefined;
 }
@@ -1448,6 +1454,10 @@ export interface NodeDescription {
   readonly httpDomains: readonly string[];
   /** Sentences about the nodes whose tasks this node cannot reach on the data path. */
   readonly networkProblems: readonly string[];
+  /** The hostname that each of them is about, separated by commas. Absent before feature level 8. */
+  readonly unreachableHostnames?:
+    | string
+    | undefined;
   /** Round trip to its manager; 0 in a LAN. A distant node gets more time before it counts as down. */
   readonly roundTripMs: number;
   /** The part of the node's memory that containers may not use. */
@@ -1727,6 +1737,8 @@ export interface VolumeFailure {
   readonly atMs: number;
   /** It was no longer wanted. This says nothing about the node. */
   readonly cancelled: boolean;
+  /** The working node or the owner, if it was down. Absent before feature level 8. */
+  readonly lostHostname?: string | undefined;
 }
 
 /** What has written a volume's data, and where it may be. Restore points and backups keep a copy. */
@@ -6825,7 +6837,15 @@ export const ScheduleStatus = {
 };
 
 function createBaseImageUpdateStatus(): ImageUpdateStatus {
-  return { message: "", triedImage: "", specVersion: 0, requests: 0, answeredRequests: 0, webhookToken: "" };
+  return {
+    message: "",
+    triedImage: "",
+    specVersion: 0,
+    requests: 0,
+    answeredRequests: 0,
+    webhookToken: "",
+    hasFailed: undefined,
+  };
 }
 
 export const ImageUpdateStatus = {
@@ -6847,6 +6867,9 @@ export const ImageUpdateStatus = {
     }
     if (message.webhookToken !== "") {
       writer.uint32(50).string(message.webhookToken);
+    }
+    if (message.hasFailed !== undefined) {
+      writer.uint32(480).bool(message.hasFailed);
     }
     return writer;
   },
@@ -6900,6 +6923,13 @@ export const ImageUpdateStatus = {
 
           message.webhookToken = reader.string();
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.hasFailed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6920,6 +6950,7 @@ export const ImageUpdateStatus = {
     message.requests = object.requests ?? 0;
     message.answeredRequests = object.answeredRequests ?? 0;
     message.webhookToken = object.webhookToken ?? "";
+    message.hasFailed = object.hasFailed ?? undefined;
     return message;
   },
 };
@@ -7461,7 +7492,7 @@ export const ServiceVersions = {
 };
 
 function createBaseServiceVersions_Version(): ServiceVersions_Version {
-  return { number: 0, atMs: 0, user: "", cause: "", spec: undefined };
+  return { number: 0, atMs: 0, user: "", cause: "", isRollback: undefined, spec: undefined };
 }
 
 export const ServiceVersions_Version = {
@@ -7477,6 +7508,9 @@ export const ServiceVersions_Version = {
     }
     if (message.cause !== "") {
       writer.uint32(34).string(message.cause);
+    }
+    if (message.isRollback !== undefined) {
+      writer.uint32(480).bool(message.isRollback);
     }
     if (message.spec !== undefined) {
       ServiceSpec.encode(message.spec, writer.uint32(42).fork()).ldelim();
@@ -7519,6 +7553,13 @@ export const ServiceVersions_Version = {
 
           message.cause = reader.string();
           continue;
+        case 60:
+          if (tag !== 480) {
+            break;
+          }
+
+          message.isRollback = reader.bool();
+          continue;
         case 5:
           if (tag !== 42) {
             break;
@@ -7544,6 +7585,7 @@ export const ServiceVersions_Version = {
     message.atMs = object.atMs ?? 0;
     message.user = object.user ?? "";
     message.cause = object.cause ?? "";
+    message.isRollback = object.isRollback ?? undefined;
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? ServiceSpec.fromPartial(object.spec)
       : undefined;
@@ -11778,6 +11820,7 @@ function createBaseNodeDescription(): NodeDescription {
     diskNearlyFull: false,
     httpDomains: [],
     networkProblems: [],
+    unreachableHostnames: undefined,
     roundTripMs: 0,
     reservedMemoryBytes: undefined,
   };
@@ -11826,6 +11869,9 @@ export const NodeDescription = {
     }
     for (const v of message.networkProblems) {
       writer.uint32(162).string(v!);
+    }
+    if (message.unreachableHostnames !== undefined) {
+      writer.uint32(482).string(message.unreachableHostnames);
     }
     if (message.roundTripMs !== 0) {
       writer.uint32(168).int64(message.roundTripMs);
@@ -11941,6 +11987,13 @@ export const NodeDescription = {
 
           message.networkProblems.push(reader.string());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.unreachableHostnames = reader.string();
+          continue;
         case 21:
           if (tag !== 168) {
             break;
@@ -11989,6 +12042,7 @@ export const NodeDescription = {
     message.diskNearlyFull = object.diskNearlyFull ?? false;
     message.httpDomains = object.httpDomains?.map((e) => e) || [];
     message.networkProblems = object.networkProblems?.map((e) => e) || [];
+    message.unreachableHostnames = object.unreachableHostnames ?? undefined;
     message.roundTripMs = object.roundTripMs ?? 0;
     message.reservedMemoryBytes = object.reservedMemoryBytes ?? undefined;
     return message;
@@ -14081,7 +14135,7 @@ export const FormerData = {
 };
 
 function createBaseVolumeFailure(): VolumeFailure {
-  return { operationId: "", nodeId: "", reason: "", atMs: 0, cancelled: false };
+  return { operationId: "", nodeId: "", reason: "", atMs: 0, cancelled: false, lostHostname: undefined };
 }
 
 export const VolumeFailure = {
@@ -14100,6 +14154,9 @@ export const VolumeFailure = {
     }
     if (message.cancelled !== false) {
       writer.uint32(40).bool(message.cancelled);
+    }
+    if (message.lostHostname !== undefined) {
+      writer.uint32(482).string(message.lostHostname);
     }
     return writer;
   },
@@ -14146,6 +14203,13 @@ export const VolumeFailure = {
 
           message.cancelled = reader.bool();
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.lostHostname = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -14165,6 +14229,7 @@ export const VolumeFailure = {
     message.reason = object.reason ?? "";
     message.atMs = object.atMs ?? 0;
     message.cancelled = object.cancelled ?? false;
+    message.lostHostname = object.lostHostname ?? undefined;
     return message;
   },
 };

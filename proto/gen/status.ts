@@ -122,6 +122,13 @@ export interface Problem {
   readonly services: readonly Problem_Subject[];
   /** The ids of problems that follow from this one, or that cannot be checked while it lasts. */
   readonly covers: readonly string[];
+  /** The code of the cause of the task or release that shows the problem, and the part of `message` that is made from it. */
+  readonly causeCode?: string | undefined;
+  readonly reason?:
+    | string
+    | undefined;
+  /** The task's own error, if `message` leaves it out. Only for deployers and admins, and never for alerts. */
+  readonly quote?: string | undefined;
 }
 
 export interface Problem_Subject {
@@ -956,6 +963,9 @@ function createBaseProblem(): Problem {
     sinceMs: 0,
     services: [],
     covers: [],
+    causeCode: undefined,
+    reason: undefined,
+    quote: undefined,
   };
 }
 
@@ -990,6 +1000,15 @@ export const Problem = {
     }
     for (const v of message.covers) {
       writer.uint32(82).string(v!);
+    }
+    if (message.causeCode !== undefined) {
+      writer.uint32(482).string(message.causeCode);
+    }
+    if (message.reason !== undefined) {
+      writer.uint32(490).string(message.reason);
+    }
+    if (message.quote !== undefined) {
+      writer.uint32(498).string(message.quote);
     }
     return writer;
   },
@@ -1071,6 +1090,27 @@ export const Problem = {
 
           message.covers.push(reader.string());
           continue;
+        case 60:
+          if (tag !== 482) {
+            break;
+          }
+
+          message.causeCode = reader.string();
+          continue;
+        case 61:
+          if (tag !== 490) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 62:
+          if (tag !== 498) {
+            break;
+          }
+
+          message.quote = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1097,6 +1137,9 @@ export const Problem = {
     message.sinceMs = object.sinceMs ?? 0;
     message.services = object.services?.map((e) => Problem_Subject.fromPartial(e)) || [];
     message.covers = object.covers?.map((e) => e) || [];
+    message.causeCode = object.causeCode ?? undefined;
+    message.reason = object.reason ?? undefined;
+    message.quote = object.quote ?? undefined;
     return message;
   },
 };

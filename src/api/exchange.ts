@@ -3,6 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex, pipeline, Readable, type Writable } from 'node:stream'
 import type { StoredUser } from '../../proto/gen/objects.ts'
+import { ERROR_CODE_HEADER } from '../shared/api-types/errors.ts'
 import type { Clock, Timer } from '../shared/base/clock.ts'
 import {
   deadlineExceeded,
@@ -285,6 +286,9 @@ export class Exchange implements RouteContext {
     const { request, response, socket } = this.#input
     const { status, message } = replyOfError(thrown)
     if (this.#answered === 'no') {
+      // The code may come from another node.
+      if (thrown instanceof EssaimError && status !== 404 && /^[a-z\d-]{1,64}$/.test(thrown.code))
+        response.setHeader(ERROR_CODE_HEADER, thrown.code)
       if (status === 304) this.empty(304)
       else if (socket === undefined && !request.complete) this.#refuseEarly(status, { message })
       else this.json(status, { message })

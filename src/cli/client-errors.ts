@@ -2,9 +2,18 @@
 import { X509Certificate } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
+import { ERROR_CODE_HEADER } from '../shared/api-types/errors.ts'
 import { KEY_WARNING_MS } from '../shared/api-types/keys.ts'
-import { EssaimError, failedPrecondition, messageOf, systemErrorCode, unavailable } from '../shared/base/errors.ts'
+import {
+  EssaimError,
+  failedPrecondition,
+  messageOf,
+  systemErrorCode,
+  unavailable,
+  hasCode,
+} from '../shared/base/errors.ts'
 import type { ErrorClass } from '../shared/base/errors.ts'
+import { translateEngineError } from '../shared/causes/foreign-texts.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { VERSION } from './version.ts'
 
@@ -59,12 +68,20 @@ export async function readError(response: IncomingMessage): Promise<EssaimError>
   } catch {
     // The body is not JSON, for example a proxy's error page. Use its text as the message.
   }
+  const reason = message.replaceAll(RPC_PREFIX, '') + advise(message, response.headers)
+  const dockerCode = translateEngineError(message) ?? ''
   return new EssaimError({
     class: CLASS_OF_STATUS[status] ?? 'internal',
     code: 'engine',
-    message: `Error response from daemon: ${message.replaceAll(RPC_PREFIX, '')}${advise(message, response.headers)}`,
-    facts: { status },
+    message: `Error response from daemon: ${reason}`,
+    facts: { status, reason, engineCode: String(response.headers[ERROR_CODE_HEADER] ?? dockerCode), dockerCode },
   })
+}
+
+/** Returns true for a reply of the engine that has one of these codes, or Docker's message for one. */
+export function hasEngineCode(thrown: unknown, ...codes: readonly string[]): boolean {
+  if (!hasCode(thrown, 'engine')) return false
+  return codes.some((code) => thrown.facts['engineCode'] === code || thrown.facts['dockerCode'] === code)
 }
 
 const versionIn = ({ server }: IncomingHttpHeaders): string | undefined => /^Essaim\/(\S+)/.exec(String(server))?.[1]

@@ -222,7 +222,7 @@ function refuse(text: string, status: number): number {
 function failed(error: unknown, signal: AbortSignal, located: Located, debug: boolean): number {
   if (signal.aborted) return 130
   if (debug && error instanceof Error) process.stderr.write(`${error.stack ?? ''}\n`)
-  if (hasCode(error, 'flag') && error.message.startsWith('invalid argument'))
+  if (hasCode(error, 'flag-value'))
     return refuse(`${withShortName(error.message, located)}\n\n${usageHint(located)}`, FLAG_STATUS)
   const message = messageOf(error).replace(CONNECTION_LOST, 'the connection to the engine was lost')
   if (message !== '') process.stderr.write(`${message}\n`)

@@ -167,7 +167,7 @@ function parseExternalCa(text: string): Record<string, unknown> {
   const fields = Object.fromEntries(text.split(',').map((pair) => pair.split(/=(.*)/s).slice(0, 2) as [string, string]))
   if (fields['url'] === undefined || fields['protocol'] === undefined)
     throw invalidArgument(
-      'flag',
+      'flag-value',
       `invalid argument "${text}" for "--external-ca" flag: the external-ca option needs a protocol= and a url=`,
     )
   const { url, protocol, cacert, ...options } = fields

@@ -1,7 +1,8 @@
 /** What `essaim volume …` and `essaim node drain` do with the volumes of the whole swarm. */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { SwarmVolume } from '../shared/api-types/volumes.ts'
-import { EssaimError, failedPrecondition } from '../shared/base/errors.ts'
+import { failedPrecondition, hasClass } from '../shared/base/errors.ts'
+import { hasEngineCode } from './client-errors.ts'
 import type { Cli } from './command.ts'
 import { labelFields } from './output/labels.ts'
 import { renderListing, type Fields } from './output/listing.ts'
@@ -17,15 +18,14 @@ export function listSwarmVolumes(
 }
 
 /**
- * Returns the result of `ask`, or undefined if the engine has to answer for itself: it is no manager, the swarm does not
- * know the volume, or it does not keep track of volumes yet. A manager without a leader is an error.
+ * Returns the result of `ask`, or undefined if the engine has to answer for itself: it is no manager, or the swarm does not
+ * know the volume. A manager without a leader is an error.
  */
 export async function fromSwarm<T>(ask: () => Promise<T>): Promise<T | undefined> {
   try {
     return await ask()
   } catch (error) {
-    const isLocal = /not a swarm manager|not part of a swarm|some still run an earlier one|not implemented/i
-    if (error instanceof EssaimError && (error.class === 'not-found' || isLocal.test(error.message))) return undefined
+    if (hasClass(error, 'not-found') || hasEngineCode(error, 'not-a-manager', 'not-implemented')) return undefined
     throw error
   }
 }

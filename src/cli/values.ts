@@ -6,7 +6,10 @@ import { ageNs, durationNs, sizeBytes } from '../shared/base/units.ts'
 export function parseDuration(flag: string, text: string): number {
   const nanoseconds = durationNs(text)
   if (nanoseconds === undefined)
-    throw invalidArgument('flag', `invalid argument "${text}" for "--${flag}" flag: time: invalid duration "${text}"`)
+    throw invalidArgument(
+      'flag-value',
+      `invalid argument "${text}" for "--${flag}" flag: time: invalid duration "${text}"`,
+    )
   return nanoseconds
 }
 
@@ -14,7 +17,7 @@ export function parseDuration(flag: string, text: string): number {
 export function parseSize(flag: string, text: string): number {
   const bytes = sizeBytes(text)
   if (bytes === undefined)
-    throw invalidArgument('flag', `invalid argument "${text}" for "--${flag}" flag: invalid size: '${text}'`)
+    throw invalidArgument('flag-value', `invalid argument "${text}" for "--${flag}" flag: invalid size: '${text}'`)
   return bytes
 }
 
@@ -32,7 +35,7 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
     const [key, value] = filter.split(/=(.*)/s, 2)
     if (key === undefined || key === '' || value === undefined)
       throw invalidArgument(
-        'flag',
+        'flag-value',
         `invalid argument "${filter}" for "-f, --filter" flag: bad format of filter (expected name=value)`,
       )
     ;(parsed[key.trim().toLowerCase()] ??= []).push(value.trim())

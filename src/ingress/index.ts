@@ -12,6 +12,7 @@ import { existsSync, rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
+import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -215,7 +216,7 @@ export class HttpProxy implements AssignedProxy {
   #problem(): string {
     const busy = [...this.#haproxy.busyPorts].join(' and ')
     if (this.#loop.failure !== '') return this.#loop.failure
-    if (!this.#haproxy.isRunning) return 'the proxy has not started yet'
+    if (!this.#haproxy.isRunning) return PROXY_NOT_STARTED
     return busy && `another program or a container uses port ${busy}`
   }
 

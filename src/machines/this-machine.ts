@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { syncFolder, writeDurably } from '../shared/base/durable-file.ts'
-import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode, hasCode } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import { runProgram } from '../shared/base/program.ts'
 import { toPlainText } from '../shared/base/safe-text.ts'
@@ -109,7 +109,11 @@ export class ThisMachine {
 
   #startPreparing(order: MachineOrder): void {
     const preparing: { readonly id: string; failure?: string } = (this.#preparing = { id: order.id })
-    this.#files.run(() => this.#prepare(order)).catch((error: unknown) => (preparing.failure = messageOf(error)))
+    this.#files
+      .run(() => this.#prepare(order))
+      .catch((error: unknown) => {
+        preparing.failure = hasCode(error, 'program-failed') ? String(error.facts['reason']) : messageOf(error)
+      })
   }
 
   async #prepare({ id, upgrade }: MachineOrder): Promise<void> {
@@ -168,11 +172,7 @@ export class ThisMachine {
     const state = this.#stateOf(id)
     return {
       state,
-      error: cut(
-        state === 'failed'
-          ? (this.#preparing?.failure ?? '').replace('sh failed: ', '')
-          : read('reason') || this.#rebootFailure,
-      ),
+      error: cut(state === 'failed' ? (this.#preparing?.failure ?? '') : read('reason') || this.#rebootFailure),
       version: read('version'),
       bootId: readBootId(),
       uptimeMs: process.uptime() * 1_000,

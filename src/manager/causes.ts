@@ -1,5 +1,5 @@
 /** Stores causes only when every manager can keep them. Until then, readers translate the texts. */
-import { StoredTaskCause } from '../../proto/gen/objects.ts'
+import { StoredTaskCause, type Service, type NodeDescription } from '../../proto/gen/objects.ts'
 import { CAUSES_LEVEL } from '../shared/base/feature-level.ts'
 import type { TaskCause } from '../shared/causes/tasks.ts'
 import type { ReadView } from './store/contract.ts'
@@ -9,4 +9,16 @@ export const keepsCauses = (view: ReadView): boolean => (view.cluster()?.feature
 /** Returns the value for `TaskStatus.cause`. */
 export function toStoredCause(view: ReadView, cause: TaskCause | undefined): StoredTaskCause | undefined {
   return cause && keepsCauses(view) ? StoredTaskCause.create(cause) : undefined
+}
+
+/** Leaves out which task has stopped the service's update, unless that can be stored. */
+export function withStorableCause(view: ReadView, service: Service): Service {
+  const { updateStatus } = service
+  if (updateStatus?.failedTaskId === undefined || keepsCauses(view)) return service
+  return { ...service, updateStatus: { ...updateStatus, failedTaskId: undefined } }
+}
+
+export function toStorableDescription(view: ReadView, description: NodeDescription): NodeDescription {
+  if (description.unreachableHostnames === undefined || keepsCauses(view)) return description
+  return { ...description, unreachableHostnames: undefined }
 }

@@ -4,6 +4,7 @@
  */
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
+import { keepsCauses } from './causes.ts'
 import { isSameService } from './task-rules/same-spec.ts'
 import { containerOf } from './service-state.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
@@ -16,12 +17,17 @@ const MAX_VERSIONS_BYTES = MAX_TRANSACTION_BYTES / 4
 export interface SpecChange {
   /** See `ServiceVersions.Version`. */
   readonly cause: string
+  readonly isRollback?: boolean
   readonly user?: string | undefined
   readonly atMs: number
 }
 
 /** Creates or updates a service. Adds a version unless the spec is the same, apart from scaling and restarts. */
-export function writeService(view: WriteView, service: Service, { cause, user, atMs }: SpecChange): void {
+export function writeService(
+  view: WriteView,
+  service: Service,
+  { cause, isRollback = false, user, atMs }: SpecChange,
+): void {
   const before = view.get('service', service.id)
   const { spec } = service
   const isRecorded = spec !== before?.spec
@@ -31,7 +37,14 @@ export function writeService(view: WriteView, service: Service, { cause, user, a
   const stored = view.get('serviceVersions', service.id)
   const earlier = before ? listVersions(view, before) : []
   const number = (earlier.at(-1)?.number ?? 0) + 1
-  const added = { number, atMs, user: user ?? '', cause, spec: withoutLogin(spec) }
+  const added = {
+    number,
+    atMs,
+    user: user ?? '',
+    cause,
+    spec: withoutLogin(spec),
+    ...(keepsCauses(view) && { isRollback }),
+  }
   const versions = keepNewest([...earlier, added])
   view[stored ? 'update' : 'create']('serviceVersions', { id: service.id, meta: stored?.meta, versions })
 }

@@ -158,6 +158,7 @@ export function explainKernelError(thrown: unknown): unknown {
     })
   }
   if (!(thrown instanceof EssaimError) || thrown.code !== 'kernel-refused') return thrown
+  // eslint-disable-next-line essaim/no-text-decisions -- the kernel's name for the kind of link
   const kind = /ipvlan|macvlan|vxlan|vlan|dummy/.exec(thrown.message)?.[0]
   if (thrown.facts.errno === 'EOPNOTSUPP' && kind !== undefined) {
     const module = kind === 'vlan' ? '8021q' : kind

@@ -13,7 +13,7 @@ import { DependencyStore } from './dependencies/index.ts'
 import type { FeatureContext, WorkerFeature } from './features/contract.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { NetworkSync } from './network/network-sync.ts'
-import { explainUnreachable } from './network/problems.ts'
+import { explainUnreachable, listHostnames, type UnreachableNode } from './network/problems.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import { AssignmentSet } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
@@ -247,7 +247,9 @@ class TaskWorker implements NodeWorker {
   async #describe(): Promise<NodeDescription> {
     const machine = await this.#components.describeNode()
     const roundTripMs = this.#agent?.roundTripMs ?? 0
-    return (this.#description = { ...machine, roundTripMs, networkProblems: this.networkProblems() })
+    const unreachableHostnames = listHostnames(this.#listUnreachable())
+    this.#description = { ...machine, roundTripMs, networkProblems: this.networkProblems(), unreachableHostnames }
+    return this.#description
   }
 
   /** Sends the description if what this worker adds to it has changed. A failure is repaired by the next description. */
@@ -268,11 +270,14 @@ class TaskWorker implements NodeWorker {
   }
 
   networkProblems(): readonly string[] {
-    const nodes = this.#network.unreachable().flatMap(({ nodeId, hasAnswered }) => {
+    return explainUnreachable(this.#node, this.#listUnreachable(), this.#network.dataPathPort)
+  }
+
+  #listUnreachable(): readonly UnreachableNode[] {
+    return this.#network.unreachable().flatMap(({ nodeId, hasAnswered }) => {
       const peer = this.peer(nodeId)
       return peer === undefined ? [] : [{ peer, hasAnswered }]
     })
-    return explainUnreachable(this.#node, nodes, this.#network.dataPathPort)
   }
 
   reconnect(reason: string): void {

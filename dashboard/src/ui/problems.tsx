@@ -12,10 +12,10 @@ const FIRST_PROBLEMS = 5
 
 /** Returns the text and the URL of the view that helps with a problem. */
 function findHelp(
-  { Kind, Message, Subject: { Type, ID, Name } }: Problem,
+  { Kind, CauseCode, Subject: { Type, ID, Name } }: Problem,
   mayDeploy: boolean,
 ): readonly [string, string] | undefined {
-  if (Type === 'service' && mayDeploy && Message.includes('runs out of memory'))
+  if (Type === 'service' && mayDeploy && CauseCode === 'out-of-memory')
     return ['Raise the limit', href('services', Name, { action: 'resources' })]
   if (Kind === 'crash-loop' || Kind === 'job-failed') return ['Read the logs', href('services', Name, { tab: 'logs' })]
   if (Type === 'service') return ['Open the service', href('services', Name)]

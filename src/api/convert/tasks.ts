@@ -6,6 +6,8 @@ import type {
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
 } from '../../shared/api-types/swarm.ts'
+import { toCauseJson } from '../../shared/causes/json.ts'
+import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { portToJson } from '../../shared/service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from '../../shared/service-spec/task.ts'
@@ -56,11 +58,13 @@ function slotOf({ slot, jobIteration }: Task): number {
 function statusToJson(status: TaskStatus | undefined): StatusJson {
   if (status === undefined) return { Timestamp: timeToJson(0), State: 'new', PortStatus: {} }
   const { container } = status
+  const cause = findTaskCause(status)
   return {
     Timestamp: timeToJson(status.timestampMs),
     State: taskStateName(status.state),
     // The managers' own loops write errors too, and so did earlier builds.
     ...omitEmpty({ Message: status.message, Err: toSafeText(status.error) }),
+    ...(cause && { Cause: toCauseJson(cause) }),
     ...(container && {
       ContainerStatus: { ContainerID: container.containerId, PID: container.pid, ExitCode: container.exitCode },
     }),

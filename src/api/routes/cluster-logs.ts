@@ -5,6 +5,7 @@ import type { LogLine, LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ClusterLogs, FoundLine } from '../../monitoring/history/logs/index.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
+import { translateEngineError } from '../../shared/causes/foreign-texts.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
 import { MAX_TIME_MS } from './logs.ts'
@@ -78,7 +79,9 @@ async function* readLines(
   for await (const { lines, missing } of deps.control.logs({ ...request, options: later }, signal)) {
     last ??= lines[0]
     // The log of a container that was pruned is in the archive.
-    const lost = missing.filter(({ reason }) => later === options || !reason.startsWith('No such container'))
+    const lost = missing.filter(
+      ({ reason }) => later === options || translateEngineError(reason) !== 'no-such-container',
+    )
     yield [...lines, ...takeWarnings(), ...lost.map((task) => toWarning({ ...task, serviceId }, task.reason))]
   }
 }

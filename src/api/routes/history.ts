@@ -1,5 +1,7 @@
 /** The route `/history`, which Docker does not have. */
-import { hasRole, visibleStacks } from '../../shared/access/index.ts'
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { hasRole, mayDeploy, visibleStacks } from '../../shared/access/index.ts'
+import type { HistoryEntry } from '../../shared/api-types/history.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { readHistory, type HistoryQuery } from '../../monitoring/history/entries.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
@@ -10,7 +12,17 @@ import { parseInstant } from './system.ts'
 const DEFAULT_RANGE_MS = 24 * 3_600_000
 
 export function historyRoutes(deps: { readonly historyStore: HistoryStore; now(): number }): readonly ApiRoute[] {
-  return [ownRoute('GET /history', (ctx) => readHistory(deps.historyStore, parseQuery(ctx, deps.now())))]
+  return [
+    ownRoute('GET /history', async (ctx) => {
+      const history = await readHistory(deps.historyStore, parseQuery(ctx, deps.now()))
+      return { ...history, Entries: history.Entries.map((entry) => toVisibleEntry(ctx.user, entry)) }
+    }),
+  ]
+}
+
+function toVisibleEntry(user: StoredUser | undefined, { Quote, ...entry }: HistoryEntry): HistoryEntry {
+  const mayRead = user === undefined || hasRole(user, 'admin') || mayDeploy(user, entry.Stack ?? '')
+  return Quote !== undefined && mayRead ? { ...entry, Text: `${entry.Text}: ${Quote}`, Quote } : entry
 }
 
 const badParameter = (message: string): Error => invalidArgument('bad-parameter', message)

@@ -166,6 +166,7 @@ async function listWarnings(
   })
   const problems = (await control.peekProblems({ reports, undelivered: {} }, ctx.signal)).problems.filter(concernsHttp)
   const isTold = (text: string): boolean =>
+    // eslint-disable-next-line essaim/no-text-decisions -- only avoids showing one sentence twice
     problems.some(({ kind, detail }) => kind === 'route-invalid' && text.endsWith(`serves no requests: ${detail}`))
   const others = new Set(answers.flatMap(({ reply }) => reply?.Warnings ?? []))
   return [...problems.map(formatProblem), ...[...others].filter((text) => !isTold(text))]

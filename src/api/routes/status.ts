@@ -1,7 +1,7 @@
 /** The routes `/status` and `/alerts`, which Docker does not have. */
 import type { AlertTarget, StoredUser } from '../../../proto/gen/objects.ts'
 import type { Problem, ProblemList } from '../../../proto/gen/status.ts'
-import { hasRole, maySee } from '../../shared/access/index.ts'
+import { hasRole, mayDeploy, maySee } from '../../shared/access/index.ts'
 import type { AlertCreateRequest, AlertFormat, AlertTestReply, ClusterStatus } from '../../shared/api-types/status.ts'
 import type { AlertTarget as ApiTarget, ProblemKind } from '../../shared/api-types/status.ts'
 import { notFound } from '../../shared/base/errors.ts'
@@ -54,14 +54,15 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
 }
 
 export function toVisibleProblem(user: StoredUser | undefined, problem: Problem): Problem | undefined {
-  if (user === undefined || hasRole(user, 'admin')) return problem
+  if (user === undefined || hasRole(user, 'admin')) return { ...problem, detail: problem.quote ?? problem.detail }
   const { type = '', stack = '' } = problem.subject ?? {}
   const isOwn = ['stack', 'service', 'network', 'volume'].includes(type) && maySee(user, stack)
   const isOwnKey = type === 'user' && problem.subject?.id === user.id
   if (!isOwn && !isOwnKey && !SHARED_KINDS.includes(problem.kind)) return undefined
   return {
     ...problem,
-    detail: '',
+    detail: mayDeploy(user, stack) ? (problem.quote ?? '') : '',
+    quote: undefined,
     covers: [],
     services: problem.services.filter((service) => maySee(user, service.stack)),
   }

@@ -1,4 +1,5 @@
 /** The commands `essaim http …`, which docker does not have. */
+import { PROXY_NOT_STARTED } from '../../shared/api-types/errors.ts'
 import { sleep, systemClock } from '../../shared/base/clock.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import type { AccessLogReply, HttpRoute, HttpStatus } from '../../shared/api-types/http.ts'
@@ -56,7 +57,7 @@ const enable: CommandSpec = {
     for (let check = 1; ; check += 1) {
       await sleep(systemClock(), START_PAUSE_MS, cli.signal)
       const state = await readStatus(cli)
-      if (check < START_CHECKS && state.Nodes.some(({ Problem }) => Problem.endsWith('not started yet'))) continue
+      if (check < START_CHECKS && state.Nodes.some(({ Problem }) => Problem === PROXY_NOT_STARTED)) continue
       cli.stdout.write(renderStatus(state))
       return 0
     }

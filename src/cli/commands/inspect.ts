@@ -2,7 +2,8 @@
  * The command `essaim inspect`, which finds an object of any kind by its name. It follows docker/cli,
  * cli/command/system/inspect.go.
  */
-import { EssaimError, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { invalidArgument, notFound, hasClass } from '../../shared/base/errors.ts'
+import { hasEngineCode } from '../client-errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec } from '../command.ts'
 import { inspectObjects } from '../inspect.ts'
@@ -34,8 +35,7 @@ const KINDS: ReadonlyMap<string, Kind> = new Map<string, Kind>([
 
 /** Returns whether an error only means that no object of this kind has the name. The next kind is tried then. */
 function isOtherKind(error: unknown): boolean {
-  if (!(error instanceof EssaimError)) return false
-  return error.class === 'not-found' || error.class === 'not-implemented' || /not a swarm manager/i.test(error.message)
+  return hasClass(error, 'not-found', 'not-implemented') || hasEngineCode(error, 'not-a-manager')
 }
 
 async function find(client: EngineClient, reference: string, size: boolean): Promise<unknown> {

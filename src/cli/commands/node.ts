@@ -1,5 +1,6 @@
 /** The commands `essaim node …`. */
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { parseTaskError } from '../../shared/causes/json.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -204,7 +205,7 @@ const listTasks = (cli: Cli, filters: Readonly<Record<string, readonly string[]>
 async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<readonly string[]> {
   const wanted = await listTasks(cli, { 'desired-state': ['ready', 'running'] })
   const services = await cli.client().call('GET /services')
-  const isRefused = ({ Status }: TaskObject): boolean => Status.Err?.startsWith('no suitable node') === true
+  const isRefused = ({ Status }: TaskObject): boolean => parseTaskError(Status)?.cause.code === 'no-suitable-node'
   return services.flatMap(({ ID, Spec }) => {
     const own = wanted.filter(({ ServiceID }) => ServiceID === ID)
     // A global service gets no task that could be refused.

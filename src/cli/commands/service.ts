@@ -366,6 +366,7 @@ const scale: CommandSpec = {
       } catch (error) {
         const [reference = ''] = text.split('=', 1)
         const message = messageOf(error)
+        // eslint-disable-next-line essaim/no-text-decisions -- only avoids printing the name twice
         cli.stderr.write(`${message.startsWith(`${reference}: `) ? message : `${reference}: ${message}`}\n`)
         status = 1
       }

@@ -1,7 +1,8 @@
 /** Creates a container, and pulls its image if it is missing. Follows docker/cli, cli/command/container/create.go. */
 import { existsSync, writeFileSync } from 'node:fs'
-import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, hasClass } from '../../shared/base/errors.ts'
 import type { ContainerCreateResponse } from '../../shared/api-types/containers.ts'
+import { hasEngineCode } from '../client-errors.ts'
 import type { OptionValues, Cli } from '../command.ts'
 import { checkReference, splitReference } from '../../shared/syntax/image-reference.ts'
 import { pullImage } from '../image/transfer.ts'
@@ -42,7 +43,7 @@ async function createOrFetch(
   try {
     return await create()
   } catch (error) {
-    const missing = error instanceof EssaimError && error.class === 'not-found' && /no such image/i.test(error.message)
+    const missing = hasClass(error, 'not-found') && hasEngineCode(error, 'no-such-image')
     if (!missing || pull === 'never' || pull === 'always' || image.startsWith('sha256:')) throw error
     const { name, tag } = splitReference(image)
     cli.stderr.write(`Unable to find image '${tag === '' ? `${name}:latest` : image}' locally\n`)

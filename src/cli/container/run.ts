@@ -3,8 +3,9 @@
  * container's status.
  */
 import { json as jsonOf } from 'node:stream/consumers'
-import { EssaimError, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { EssaimError, invalidArgument, messageOf, systemErrorCode, hasCode } from '../../shared/base/errors.ts'
 import type { ContainerInspect, ContainerWaitResponse } from '../../shared/api-types/containers.ts'
+import { translateStartError } from '../../shared/causes/foreign-texts.ts'
 import type { EngineClient } from '../client.ts'
 import type { ExitStatus, OptionValues, Cli } from '../command.ts'
 import { readConfigFile } from '../config-file.ts'
@@ -72,7 +73,7 @@ async function startInBackground(cli: Cli, id: string): Promise<ExitStatus> {
 
 /** Converts an error to an error of `run`, with the exit status for its cause. */
 function runError(error: unknown, status = startStatusOf(messageOf(error))): Error {
-  if (error instanceof EssaimError && error.code === 'flag') return error
+  if (hasCode(error, 'flag') || hasCode(error, 'flag-value')) return error
   const message = messageOf(error)
   return new EssaimError({
     class: 'failed-precondition',
@@ -92,10 +93,9 @@ function withRunError<T>(make: () => T): T {
 }
 
 export function startStatusOf(message: string): number {
-  if (/executable file not found|no such file or directory|system cannot find the file specified/.test(message))
-    return NOT_FOUND
-  if (/permission denied|not a directory|is a directory/i.test(message)) return NOT_EXECUTABLE
-  return FAILED
+  const cause = translateStartError(message)
+  if (cause === undefined) return FAILED
+  return cause === 'not-found' ? NOT_FOUND : NOT_EXECUTABLE
 }
 
 export interface AttachAndStartOptions {

@@ -203,7 +203,7 @@ function checkedTag(tag: string): string {
     checkReference(tag)
     return tag
   } catch (error) {
-    throw invalidArgument('flag', `invalid argument ${JSON.stringify(tag)} for "--tag" flag: ${messageOf(error)}`)
+    throw invalidArgument('flag-value', `invalid argument ${JSON.stringify(tag)} for "--tag" flag: ${messageOf(error)}`)
   }
 }
 

@@ -4,6 +4,7 @@ import { failedPrecondition } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { DOWNLOAD, INSTALL, INSTALL_DEPENDENCIES, UNPACK } from '../../machines/scripts.ts'
 import type { Finding } from '../../machines/preflight/index.ts'
+import { translateFinding } from '../../shared/causes/foreign-texts.ts'
 import type { Cli } from '../command.ts'
 import type { Repository } from './packages.ts'
 import type { SshMachine } from './ssh.ts'
@@ -48,7 +49,7 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
     await options.checkMore?.(`${home}/node_modules/node/bin/node`)
     if (delivery) {
       // Some checks of the kernel need programs that a bare machine lacks.
-      if (findings.some(({ detail }) => detail.startsWith('cannot be checked without'))) {
+      if (findings.some(({ isUnchecked }) => isUnchecked)) {
         await inFolder(INSTALL_DEPENDENCIES)
         await check(machine, home, options, true, 'Only packages of its own system were installed')
       }
@@ -56,7 +57,7 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
       await inFolder(INSTALL)
     }
     for (const finding of findings)
-      if (finding.verdict === 'limited' && !comesWithPackage(finding))
+      if (finding.verdict === 'limited' && !finding.lacksPackage)
         cli.stderr.write(`${machine.name}: WARNING: ${formatFinding(finding)}\n`)
   } finally {
     if (delivery) await machine.run(`rm -rf ${FOLDER}`).catch(() => undefined)
@@ -65,7 +66,6 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
 }
 
 const formatFinding = ({ name, detail, remedy }: Finding): string => toPlainText(`${name}: ${detail}: ${remedy}`)
-const comesWithPackage = ({ remedy }: Finding): boolean => remedy.startsWith('apt-get install')
 
 async function check(
   machine: SshMachine,
@@ -77,10 +77,12 @@ async function check(
   // The status is 1 for an unfit machine, and also for a package that cannot run here.
   const script =
     'found=$("$1/bin/essaim" system check --format json) || [ -n "$found" ]; printf "\\nfindings %s\\n" "$found"'
-  const findings = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
+  const reported = JSON.parse((await machine.run(script, home)).split('\nfindings ')[1] ?? '[]') as readonly Finding[]
+  // The package may be of an earlier version.
+  const findings = reported.map((finding) => ({ ...translateFinding(finding), ...finding }))
   const faults = findings
     .filter(({ name, verdict }) => verdict === 'unfit' || (needsWireGuard && name === 'WireGuard' && verdict !== 'fit'))
-    .filter((finding) => !willInstall || !comesWithPackage(finding))
+    .filter((finding) => !willInstall || !finding.lacksPackage)
     .map((finding) => `\n  ${formatFinding(finding)}`)
   if (faults.length > 0)
     throw failedPrecondition('machine-unfit', `the machine cannot be a node. ${changes}.${faults.join('')}`)

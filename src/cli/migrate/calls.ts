@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Service, ServiceSpec, Task } from '../../shared/api-types/swarm.ts'
 import { deadlineExceeded, EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
+import { hasEngineCode } from '../client-errors.ts'
 import type { EngineClient } from '../client.ts'
 
 const POLL_MS = 200
@@ -70,7 +71,7 @@ export async function updateService(client: EngineClient, name: string, spec: Se
       await client.json('POST', `/services/${ID}/update`, { query: { version: Version.Index }, body: spec })
       return
     } catch (error) {
-      if (attempt === UPDATE_ATTEMPTS || !String(error).includes('out of sequence')) throw error
+      if (attempt === UPDATE_ATTEMPTS || !hasEngineCode(error, 'out-of-sequence')) throw error
     }
   }
 }

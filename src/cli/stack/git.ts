@@ -91,7 +91,7 @@ const SIZE: Unit = ['a size such as 512M or 2G', sizeBytes]
 function parse(flag: string, text: string | undefined, [example, toNumber]: Unit): number | undefined {
   const value = text === undefined ? undefined : (toNumber(text) ?? NaN)
   if (!Number.isNaN(value)) return value
-  throw invalidArgument('flag', `invalid argument "${text ?? ''}" for "${flag}": use ${example}`)
+  throw invalidArgument('flag-value', `invalid argument "${text ?? ''}" for "${flag}": use ${example}`)
 }
 
 function readLogin({ configDir }: Cli, domain: string): string {

@@ -6,6 +6,7 @@ import { apiNode } from '../../api/convert/nodes.ts'
 import { serviceToJson } from '../../api/convert/services.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
+import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 
 type Attributes = Readonly<Record<string, string>>
@@ -77,6 +78,7 @@ export function toTaskChange({ action, previous }: WatchEvent): ClusterEvent | u
 function toTaskEvent(task: Task, action: ClusterEvent['action'] | undefined): ClusterEvent | undefined {
   const { id, status, serviceId, serviceAnnotations, nodeId } = task
   if (serviceId === '' || status === undefined || action === undefined) return undefined
+  const cause = findTaskCause(status)
   const attributes = {
     name: containerName(task),
     'com.docker.swarm.node.id': nodeId,
@@ -85,7 +87,7 @@ function toTaskEvent(task: Task, action: ClusterEvent['action'] | undefined): Cl
     ...((action === 'fail' || action === 'complete') &&
       status.container && { exitCode: String(status.container.exitCode) }),
     // `docker events` prints it as it is.
-    ...(status.error !== '' && { error: toSafeText(status.error).slice(0, MAX_ERROR_LENGTH).toWellFormed() }),
+    ...(cause && { cause: cause.code, error: toSafeText(status.error).slice(0, MAX_ERROR_LENGTH).toWellFormed() }),
   }
   return { type: 'task', action, id, attributes, stack: ownerOf(serviceAnnotations?.labels) }
 }

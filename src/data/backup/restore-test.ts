@@ -167,16 +167,21 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   )
   using silence = new SilenceLimit(clock, request.maxSilenceMs)
   const signal = AbortSignal.any([context.signal, silence.signal])
+  // The engine, restic and the restore command explain their own errors.
+  let awaitsService = false
   try {
     await engine.startContainer(id)
+    awaitsService = true
     silence.start('the service has not become healthy')
     await untilHealthy(components, id, signal)
     if (dumped) {
+      awaitsService = false
       const restic = openRestic(components, dumped.permit, { ...context, signal })
       const onProgress = (): void => silence.start('the restore command has neither read its input nor ended')
       await restic.restoreStream(dumped.snapshotId, (dump) =>
         feedDump(engine, { containerId: id, command: reader.command, onProgress }, dump, signal),
       )
+      awaitsService = true
       silence.start('the service has not become healthy')
     }
     await untilSteady(components, id, findDatabase(service), signal)
@@ -187,7 +192,7 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
     // The engine names a cause only if the memory of all containers together has run out.
     if (OOMKilled && (isLimitedByNode || cause !== ''))
       throw resourceExhausted('no-memory', 'the service has used up the memory that the node can spare')
-    throw await withLog(scene, id, error)
+    throw awaitsService ? await withLog(scene, id, error) : error
   } finally {
     await engine.remove(id, { force: true, volumes: true })
   }
@@ -211,9 +216,8 @@ async function untilSteady(
   await untilHealthy(components, id, signal)
 }
 
-/** Adds the service's last words to the error, unless the restore command or restic has explained it. */
+/** Adds the service's last words to the error. */
 async function withLog({ components: { engine }, context }: Scene, id: string, error: unknown): Promise<unknown> {
-  if (!/^the service /.test(messageOf(error))) return error
   const options = { stdout: true, stderr: true, follow: false, tail: LOG_LINES }
   let log = ''
   for await (const batch of (await engine.logs(id, options, context.signal)).batches)

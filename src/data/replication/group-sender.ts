@@ -5,6 +5,7 @@ import { newLocalId } from '../../shared/base/ids.ts'
 import { KeyedQueue, SerialQueue } from '../../shared/base/lifecycle.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
+import { translateReceipt } from '../../shared/causes/foreign-texts.ts'
 import { parseMessage } from '../../shared/peer/calls/index.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
 import { readSubvolume } from './btrfs.ts'
@@ -233,7 +234,7 @@ export class GroupSender {
       await (transfer.parent === undefined ? fullCopies : differences)(() => this.#stream(nodeId, volumeId, transfer))
     } catch (error) {
       // The copy keeps its snapshots until the full one has arrived.
-      if (hasCode(error, 'copy-failed') && error.message.includes('btrfs failed')) this.#needFullCopy.add(nodeId)
+      if (hasCode(error, 'copy-failed') && error.facts['code'] === 'program-failed') this.#needFullCopy.add(nodeId)
       throw error
     }
   }
@@ -251,8 +252,8 @@ export class GroupSender {
       sender.data.pipe(socket)
       const receipt = readAtMost(socket, LONGEST_RECEIPT_BYTES).then(String)
       const answer: unknown = JSON.parse(await Promise.race([receipt, sender.ended.then(() => receipt)]))
-      const { error } = parseMessage(RECEIPT, answer, 'bad-reply', 'receipt')
-      if (error !== '') throw internalError('copy-failed', toSafeText(error))
+      const { error, code = translateReceipt(error) } = parseMessage(RECEIPT, answer, 'bad-reply', 'receipt')
+      if (error !== '') throw internalError('copy-failed', toSafeText(error), { facts: { code } })
     } catch (error) {
       if (error instanceof EssaimError) throw error
       throw unavailable('node-unreachable', 'the connection to the copy broke during a transfer', { cause: error })

@@ -1,7 +1,13 @@
 /** Serves the owners of the volumes of which this node keeps copies. */
 import type { Socket } from 'node:net'
 import { finished } from 'node:stream/promises'
-import { failedPrecondition, messageOf, permissionDenied, resourceExhausted } from '../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  messageOf,
+  permissionDenied,
+  resourceExhausted,
+  EssaimError,
+} from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StreamContext, RequestOf } from '../../shared/peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
@@ -71,7 +77,7 @@ export class Receiver {
     try {
       await this.#changes.run(volumeId, () => this.#store(offer, context.caller.nodeId, socket, signal))
     } catch (error) {
-      receipt = { error: messageOf(error) }
+      receipt = { error: messageOf(error), code: error instanceof EssaimError ? error.code : '' }
       this.#inBackground(volumeId, () => this.#parts.snapshots.prepare(volumeId))
     } finally {
       if (this.#transfers.get(volumeId) === transfer) this.#transfers.delete(volumeId)

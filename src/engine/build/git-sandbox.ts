@@ -94,7 +94,10 @@ export async function withGit<T>(sandbox: GitSandbox, work: (git: Git) => Promis
 
 function toGitError(command: string, { facts }: EssaimError, cause: Error | undefined): Error {
   if (facts['exitCode'] === NO_SUCH_PROGRAM) return failedPrecondition('git-missing', 'git is not installed')
-  if (cause === undefined) return unavailable('git-failed', `git ${command} failed: ${String(facts['reason'])}`)
+  if (cause === undefined)
+    return unavailable('git-failed', `git ${command} failed: ${String(facts['reason'])}`, {
+      facts: { isOutputTooLong: facts['isOutputTooLong'] === true },
+    })
   return cause instanceof EssaimError
     ? cause
     : unavailable('git-failed', `git cannot connect: ${messageOf(cause)}`, { cause })

@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
-import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { conflict, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { OomScores } from '../lifecycle/oom-scores.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../shared/api-types/containers.ts'
@@ -28,6 +28,7 @@ import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
 import { accountsOf } from '../files/running-root.ts'
 import { environment } from '../lifecycle/spec-input.ts'
+import { execError, exitCodeOfExecFailure } from '../lifecycle/start-error.ts'
 import { createInput } from './output.ts'
 
 /** Number of execs per container that are kept besides the running ones. Beyond it, the oldest is removed. */
@@ -191,7 +192,7 @@ export class ExecTable {
       release()
       const error = execError(thrown, request.Cmd?.[0] ?? '')
       exec.state = 'ended'
-      exec.exitCode = /permission denied/.test(error.message) ? 126 : 127
+      exec.exitCode = exitCodeOfExecFailure(error)
       exec.hub.finish()
       exec.finish()
       rmSync(folder, { recursive: true, force: true })
@@ -355,23 +356,4 @@ function requireRunning(container: Container): void {
   if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
   if (container.progress.paused)
     throw conflict('container-paused', `Container ${container.facts.name} is paused, unpause the container before exec`)
-}
-
-function execError(thrown: unknown, command: string): EssaimError {
-  if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
-  const errorText = messageOf(thrown).trim()
-  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(errorText)
-  const reason = folder
-    ? `chdir to cwd ("${folder[1] ?? ''}") set in config.json failed: ${(folder[2] ?? '').toLowerCase()}`
-    : /executable file .* not found|No such file or directory/i.test(errorText)
-      ? `exec: "${command}": executable file not found in $PATH`
-      : /permission denied|^open executable: Operation not permitted/i.test(errorText)
-        ? `exec: "${command}": permission denied`
-        : errorText
-  return new EssaimError({
-    class: 'invalid-argument',
-    code: 'cannot-run-command',
-    message: `OCI runtime exec failed: exec failed: unable to start container process: ${reason}: unknown`,
-    cause: thrown,
-  })
 }

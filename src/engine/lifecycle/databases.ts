@@ -10,7 +10,7 @@ import {
   DATABASES,
   findContested,
   type DatabaseUse,
-  formatDatabaseInUse,
+  explainDatabaseInUse,
   SHARED_LABEL,
 } from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
@@ -54,7 +54,9 @@ export class DatabaseGuard {
       const contest = (theirs: DatabaseUse | null | undefined) => (theirs ? findContested(own, theirs) : undefined)
       const observed = contest(this.#observed.get(other))
       const place = observed && findRunningDatabase(this.#context, other) ? observed : contest(other.progress.database)
-      if (place) throw conflict('database-in-use', formatDatabaseInUse(toParty(container), toParty(other), place))
+      if (!place) continue
+      const { error, cause } = explainDatabaseInUse(toParty(container), toParty(other), place)
+      throw conflict('database-in-use', error, { facts: cause })
     }
   }
 
@@ -78,7 +80,7 @@ export class DatabaseGuard {
 const mayKeepData = (container: Container): boolean =>
   writableMounts(container).length > 0 && container.facts.temporary !== true
 
-function toParty({ facts: { name, task, config } }: Container): Parameters<typeof formatDatabaseInUse>[0] {
+function toParty({ facts: { name, task, config } }: Container): Parameters<typeof explainDatabaseInUse>[0] {
   const label = (key: string): string => config.Labels[`com.docker.swarm.${key}`] ?? ''
   return task ? { name: label('task.name').replace(/\.\w+$/, ''), service: label('service.name') } : { name }
 }

@@ -46,3 +46,26 @@ export function exitCodeOfFailure(message: string): number {
   if (/permission denied|is a directory/i.test(message)) return EXIT_NOT_EXECUTABLE
   return EXIT_START_FAILED
 }
+
+/** As `startError`, for the command of an `exec`. */
+export function execError(thrown: unknown, command: string): EssaimError {
+  if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
+  const errorText = messageOf(thrown).trim()
+  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(errorText)
+  const reason = folder
+    ? `chdir to cwd ("${folder[1] ?? ''}") set in config.json failed: ${(folder[2] ?? '').toLowerCase()}`
+    : /executable file .* not found|No such file or directory/i.test(errorText)
+      ? `exec: "${command}": executable file not found in $PATH`
+      : /permission denied|^open executable: Operation not permitted/i.test(errorText)
+        ? `exec: "${command}": permission denied`
+        : errorText
+  return new EssaimError({
+    class: 'invalid-argument',
+    code: 'cannot-run-command',
+    message: `OCI runtime exec failed: exec failed: unable to start container process: ${reason}: unknown`,
+    cause: thrown,
+  })
+}
+
+export const exitCodeOfExecFailure = ({ message }: EssaimError): number =>
+  message.includes('permission denied') ? EXIT_NOT_EXECUTABLE : EXIT_NOT_FOUND

@@ -4,7 +4,7 @@ import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { internalError } from '../../shared/base/errors.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
-import { HANDOVER_SERVER, SAMPLES_PER_SECOND } from './profile.ts'
+import { HANDOVER_SERVER, SAMPLES_PER_SECOND, SAFE_METHODS } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'
 import { WAITING_LINE } from './script.ts'
 
@@ -74,6 +74,8 @@ export class HaproxyProcess {
   #counted = new Map<string, number>()
   /** The backends that were not chosen then. Their earlier requests are no load. */
   #uncounted = new Set<string>()
+  /** By `<backend>/<server>`: the requests that the script has ended with 502 (profile.ts). They are in no column of `show stat`. */
+  readonly #endedByScript = new Map<string, number>()
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
     this.#layout = layout
@@ -120,7 +122,9 @@ export class HaproxyProcess {
 
   async deleteUnusedServers(): Promise<void> {
     for (const id of this.#disabled) {
-      if (!(await this.#api.ask(`del server ${id}`)).includes('connections')) this.#disabled.delete(id)
+      if ((await this.#api.ask(`del server ${id}`)).includes('connections')) continue
+      this.#disabled.delete(id)
+      this.#endedByScript.delete(id)
     }
   }
 
@@ -185,8 +189,9 @@ export class HaproxyProcess {
     return rows.map((row) => {
       const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
       const answered = sum(RESPONSE_COLUMNS)
+      const failed = sum(FAILURE_COLUMNS) + Math.ceil(this.#endedByScript.get(`${row('pxname')}/${row('svname')}`) ?? 0)
       // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
-      const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - sum(FAILURE_COLUMNS))
+      const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - failed)
       return { server: row('svname'), answered, waiting: Math.max(0, waiting) }
     })
   }
@@ -206,8 +211,13 @@ export class HaproxyProcess {
     const [client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
     const route = this.#routes.get(backend)
     if (route === undefined) return
+    const weight = Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND)
+    if (status === '502' && Number(latencyMs) < 0 && !SAFE_METHODS.includes(method)) {
+      const id = `${backend}/${server}`
+      this.#endedByScript.set(id, (this.#endedByScript.get(id) ?? 0) + weight)
+    }
     listener.request(route, {
-      weight: Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND),
+      weight,
       status: Number(status),
       latencyMs: Number(latencyMs),
       durationMs: Number(durationMs),

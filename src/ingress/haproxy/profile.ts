@@ -27,6 +27,8 @@ const SAMPLING = [
   `http-request set-log-level silent if { rand,mod(txn.rate) ge ${SAMPLES_PER_SECOND} }`,
 ]
 
+export const SAFE_METHODS = ['GET', 'HEAD', 'OPTIONS']
+
 /**
  * If a task closes the connection without an answer, HAProxy may do the same to the client, or refuse its stream. The
  * client then sends the request again. That is right only for safe methods (RFC 9110, section 9.2), so others get 502.
@@ -34,7 +36,7 @@ const SAMPLING = [
 const NO_REPETITION = [
   // The longest time that HAProxy accepts. `timeout server` ends the wait.
   'tcp-response inspect-delay 24d',
-  'tcp-response content lua.bad_gateway unless { method GET HEAD OPTIONS } || { status -m found }',
+  `tcp-response content lua.bad_gateway unless { method ${SAFE_METHODS.join(' ')} } || { status -m found }`,
 ]
 
 export const HANDOVER_SERVER = 'successor'

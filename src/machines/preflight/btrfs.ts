@@ -9,7 +9,8 @@ export const BTRFS: Check = {
   purpose: 'replicated volumes',
   async run(machine) {
     const version = await machine.ask('btrfs', '--version')
-    if (version === undefined) return limited('not found', 'apt-get install btrfs-progs, and restart essaimd')
+    if (version === undefined)
+      return { ...limited('not found', 'apt-get install btrfs-progs, and restart essaimd'), lacksPackage: true }
     if ((await machine.attempt(KERNEL_HAS_BTRFS)) !== undefined)
       return limited('the kernel has no btrfs', 'modprobe btrfs, or use a kernel with CONFIG_BTRFS_FS')
     if ((await machine.attempt('test -c /dev/loop-control')) !== undefined)

@@ -9,6 +9,10 @@ export interface Judgement {
   readonly detail: string
   /** What the user should do about it. '' when nothing needs to be done. */
   readonly remedy: string
+  /** The remedy is to install a package of the system. */
+  readonly lacksPackage?: boolean
+  /** The check needs that package, so it has to be repeated afterwards. */
+  readonly isUnchecked?: boolean
 }
 
 export interface Check {

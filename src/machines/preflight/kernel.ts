@@ -117,7 +117,11 @@ const check = ({ name, purpose, script, remedy, optional }: Feature): Check => (
     const judge = optional ? limited : unfit
     return tool === undefined
       ? judge(failure, remedy)
-      : judge(`cannot be checked without ${tool}`, `apt-get install ${TOOLS[tool]}`)
+      : {
+          ...judge(`cannot be checked without ${tool}`, `apt-get install ${TOOLS[tool]}`),
+          lacksPackage: true,
+          isUnchecked: true,
+        }
   },
 })
 

@@ -12,7 +12,9 @@ const program = (
   purpose,
   async run(machine) {
     const version = await machine.ask(name, versionFlag)
-    return version === undefined ? judge('not found', `apt-get install ${debianPackage}`) : fit(version)
+    return version === undefined
+      ? { ...judge('not found', `apt-get install ${debianPackage}`), lacksPackage: true }
+      : fit(version)
   },
 })
 
@@ -24,11 +26,14 @@ const RUNTIME: Check = {
     const runc = await machine.ask('runc', '--version')
     if (crun !== undefined) return fit(crun)
     return runc === undefined
-      ? unfit('not found', 'apt-get install crun')
-      : limited(
-          `${runc}, which starts containers more slowly`,
-          'apt-get install crun, or start essaimd with --default-runtime runc',
-        )
+      ? { ...unfit('not found', 'apt-get install crun'), lacksPackage: true }
+      : {
+          ...limited(
+            `${runc}, which starts containers more slowly`,
+            'apt-get install crun, or start essaimd with --default-runtime runc',
+          ),
+          lacksPackage: true,
+        }
   },
 }
 

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
+import { keepsCauses } from '../causes.ts'
 import type { Cleanup } from '../round-loop.ts'
 import { containerOf, isAutomationPaused, isBeingReleased, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -93,7 +94,8 @@ function decideImage(service: Service, check: Check | undefined, view: ReadView,
   if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)
     return withStatus(service, { message: rolledBack(service.imageUpdate.triedImage) })
   if (check?.result === undefined || check.specVersion !== service.specVersion) return service
-  if ('error' in check.result) return withStatus(service, { message: check.result.error })
+  if ('error' in check.result)
+    return withStatus(service, { message: check.result.error, ...(keepsCauses(view) && { hasFailed: true }) })
   const { image } = check.result
   const answeredRequests = check.requests
   if (image === containerOf(service.spec)?.image)
@@ -144,6 +146,7 @@ function withImage(service: Service, image: string, specVersion: number): Servic
 }
 
 function withStatus(service: Service, changes: Partial<ImageUpdateStatus>): Service {
-  const imageUpdate = service.imageUpdate && { ...service.imageUpdate, ...changes }
+  const recovered = service.imageUpdate?.hasFailed === true && changes.message !== undefined && { hasFailed: false }
+  const imageUpdate = service.imageUpdate && { ...service.imageUpdate, ...recovered, ...changes }
   return isDeepStrictEqual(imageUpdate, service.imageUpdate) ? service : { ...service, imageUpdate }
 }

@@ -257,15 +257,24 @@ export function obstacleOf(view: ReadView, { nodeId, hostname, missing, setBack,
   return operation ? `volume ${name} is being moved or replaced` : ''
 }
 
-/** Returns the column of `volume ls` by the id of each volume: "3h ago", "failed, last 2d ago", or '' without backups. */
-export function summarizeBackups(view: ReadView, nowMs: number): ReadonlyMap<string, string> {
+interface BackupSummary {
+  /** The column of `volume ls`: "3h ago", "failed, last 2d ago", or '' without backups. */
+  readonly backup: string
+  /** There is a backup, and nothing is known to be wrong with it. */
+  readonly hasBackup: boolean
+}
+
+/** Returns a summary by the id of each volume. */
+export function summarizeBackups(view: ReadView, nowMs: number): ReadonlyMap<string, BackupSummary> {
   const items = settingsOf(view).target ? computeOverview(view, nowMs).items : []
   return new Map(
     items.map(({ repository, state }) => {
       const lastMs = repository?.backups.at(-1)?.timeMs
       const last = lastMs === undefined ? '' : `${formatAge(nowMs - lastMs)} ago`
       const isPlain = ['ok', 'waiting', 'unused'].includes(state)
-      return [repository?.volume?.id ?? '', isPlain ? last : `${state}${last && `, last ${last}`}`]
+      const backup = isPlain ? last : `${state}${last && `, last ${last}`}`
+      const hasBackup = lastMs !== undefined && !['damaged', 'test-failed', 'incomplete'].includes(state)
+      return [repository?.volume?.id ?? '', { backup, hasBackup }]
     }),
   )
 }

@@ -85,7 +85,8 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
         const spec = sent && wholeStore.view((all) => recordAuthors(all, authorOf(call), service.spec, sent))
-        const change = { cause: formatCause(request), user: request.user, atMs: clock.wallMs() }
+        const isRollback = request.rollback || request.toVersion !== undefined
+        const change = { cause: formatCause(request), isRollback, user: request.user, atMs: clock.wallMs() }
         return {
           id: service.id,
           before: service,

@@ -6,6 +6,8 @@ import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
 import { NodeDescription, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
 import { invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
 import { findSecretValues, toPlainText, toSafeText } from '../../shared/base/safe-text.ts'
+import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { toStoredCause } from '../causes.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Longer messages and errors are cut. */
@@ -26,17 +28,20 @@ export function acceptedUpdates(
   return updates.flatMap(({ taskId, status }) => {
     const task = view.get('task', taskId)
     const isValid = task?.nodeId === nodeId && status !== undefined && STATES.has(status.state)
-    return isValid ? [{ taskId, status: bounded(status, task) }] : []
+    return isValid ? [{ taskId, status: bounded(view, status, task) }] : []
   })
 }
 
-function bounded(status: TaskStatus, task: Task): TaskStatus {
+function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
   const { container } = status
+  const error = status.error && toSafeText(cut(status.error, MAX_TEXT_LENGTH), listSecrets(task))
   return {
     ...status,
     timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
     message: toSafeText(cut(status.message, MAX_TEXT_LENGTH)),
-    error: status.error && toSafeText(cut(status.error, MAX_TEXT_LENGTH), listSecrets(task)),
+    error,
+    // This checks the node's cause, or translates the error of an older node.
+    cause: toStoredCause(view, findTaskCause({ error, cause: status.cause })),
     container: container && {
       ...container,
       containerId: cut(container.containerId, MAX_NAME_LENGTH),
@@ -52,7 +57,7 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
   }
 }
 
-/** Viewers and the targets of alerts read a task's error. A driver or a plugin may quote these values of its spec there. */
+/** A task's error ends up in the logs of CI jobs. A driver or a plugin may quote these values of its spec there. */
 function listSecrets({ spec, logDriver = spec?.logDriver }: Task): readonly string[] {
   const { mounts = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
   const options = [logDriver?.options, ...mounts.map(({ volume }) => volume?.driverOptions)]

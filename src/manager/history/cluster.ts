@@ -2,6 +2,7 @@
 import { NodeAvailability, NodeRole, NodeState, TaskState, type Node } from '../../../proto/gen/objects.ts'
 import type { HistoryEvent, HistoryLevel } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { HEARTBEAT_FAILURE, type NetworkProblem, listNetworkProblems } from '../../shared/causes/nodes.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
 /** For one change of a node. A hostile worker can report 100,000, and the leader describes them while it commits. */
@@ -42,7 +43,7 @@ function* describeNodeState(before: Node, { id, status, spec, role }: Node, view
   if (isDown && !wasDown && before.eviction && isRebooting(view, id)) yield ['info', 'is away for a planned reboot']
   else if (isDown && !wasDown) {
     const count = [...view.tasks({ nodeId: id })].filter((task) => task.status?.state === TaskState.RUNNING).length
-    const reason = status?.message === 'heartbeat failure' ? 'it stopped sending heartbeats' : status?.message
+    const reason = status?.message === HEARTBEAT_FAILURE ? 'it stopped sending heartbeats' : status?.message
     yield ['error', `went down with ${count} running ${count === 1 ? 'task' : 'tasks'}: ${reason}`]
   }
   if (wasDown && status?.state === NodeState.READY) yield ['info', 'came back']
@@ -63,15 +64,14 @@ function* describeNodeHealth(
   for (const problem of after.networkProblems.filter((each) => !known.has(each)).slice(0, MAX_NETWORK_PROBLEMS))
     yield ['warning', `reports: ${problem}`]
   // A node stops probing one that is down or was removed, without having reached it.
-  const isAboutReadyNode = (problem: string): boolean => {
-    const name = / tasks on (\S+):/.exec(problem)?.[1]
+  const isAboutReadyNode = ({ hostname: name }: NetworkProblem): boolean => {
     const isIt = ({ description, status }: Node): boolean =>
       description?.hostname === name && status?.state === NodeState.READY
     return name === undefined || [...view.list('node')].some(isIt)
   }
   if (
     after.networkProblems.length === 0 &&
-    before.networkProblems.slice(0, MAX_NETWORK_PROBLEMS).some(isAboutReadyNode)
+    listNetworkProblems(before).slice(0, MAX_NETWORK_PROBLEMS).some(isAboutReadyNode)
   )
     yield ['info', 'reaches the other nodes again']
   if (after.engine && after.engine.version !== before.engine?.version)

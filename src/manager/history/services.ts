@@ -3,6 +3,7 @@ import { TaskState, UpdateState, type Service } from '../../../proto/gen/objects
 import { nameOf } from '../../shared/access/index.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { describesRollback, describesFailedCheck } from '../../shared/causes/foreign-texts.ts'
 import { containerOf } from '../service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'
@@ -13,7 +14,8 @@ export function describeService(
 ): readonly HistoryEvent[] {
   const name = nameOf(object)
   const about = { Service: name, Stack: ownerOf(object.spec?.annotations?.labels) }
-  if (type === 'remove') return [{ ...about, Kind: 'deploy', Level: 'info', Text: `${name} was removed` }]
+  if (type === 'remove')
+    return [{ ...about, Kind: 'deploy', Level: 'info', Text: `${name} was removed`, Removed: true }]
   const events =
     previous === undefined
       ? [byUser(object, 'deploy', `${name} was created with the image ${containerOf(object.spec)?.image ?? ''}`)]
@@ -41,7 +43,8 @@ function describeSpec(before: Service, after: Service, view: ReadView): HistoryE
   if (version !== undefined || Changes.length > Number(from !== to)) {
     const cause = version?.cause ?? 'updated'
     const text = `${name} was ${cause}${version ? ` (now version ${version.number})` : ''}`
-    if (!cause.startsWith('rolled back')) return { ...byUser(after, 'deploy', text), Changes }
+    const isRollback = version?.isRollback ?? describesRollback(cause)
+    if (!isRollback) return { ...byUser(after, 'deploy', text), Changes }
     return { ...byUser(after, 'rollback', text), Level: 'warning', Changes }
   }
   if (from !== to) return byUser(after, 'scale', `${name} was scaled from ${from} to ${to}`)
@@ -93,6 +96,7 @@ function* describePolicies(before: Service, after: Service): Generator<HistoryEv
     const Text = `A scheduled run of ${name} was skipped, because an earlier run or an update had not ended`
     yield { Kind: 'exit', Level: 'warning', Text }
   }
-  if (imageUpdate?.message.startsWith('cannot ') && imageUpdate.message !== before.imageUpdate?.message)
+  if (imageUpdate === undefined || imageUpdate.message === before.imageUpdate?.message) return
+  if (imageUpdate.hasFailed ?? describesFailedCheck(imageUpdate.message))
     yield { Kind: 'update', Level: 'warning', Text: `${name} gets no image updates: ${imageUpdate.message}` }
 }

@@ -2,9 +2,11 @@
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { findTaskError, formatTaskError } from '../../shared/causes/task-sentences.ts'
+import { findTaskError, formatTaskError, toPublicError, isQuoting } from '../../shared/causes/task-sentences.ts'
 import type { Change, ReadView } from '../store/index.ts'
+import { shorten } from './changes.ts'
 
+const MAX_QUOTE_LENGTH = 400
 const ENDS: readonly (TaskState | undefined)[] = [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED]
 
 /** Returns true if the task of a service has ended by itself in this change. */
@@ -46,7 +48,9 @@ function describeEnd(task: Task): HistoryEvent {
   if (error?.cause.code === 'node-down')
     return { Kind: 'node', Level: 'error', Text: `${subject} ended, because its machine lost power or was restarted` }
   const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
-  return { Kind: 'failure', Level: 'error', Text: `${subject} ${verb}: ${error ? formatTaskError(error) : message}` }
+  const Text = `${subject} ${verb}: ${error ? formatTaskError(toPublicError(error)) : message}`
+  const quote = error && isQuoting(error.cause) && { Quote: shorten(error.error, MAX_QUOTE_LENGTH) }
+  return { Kind: 'failure', Level: 'error', Text, ...quote }
 }
 
 function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {

@@ -65,6 +65,7 @@ function reject(task: Task, nowMs: number): StoreStep {
     state: TaskState.REJECTED,
     message: 'task rejected by constraint enforcer',
     error: 'assigned node no longer meets constraints',
+    cause: { code: 'node-unsuitable' },
     nowMs,
   }
 }

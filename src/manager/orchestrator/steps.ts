@@ -1,5 +1,7 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import type { TaskCause } from '../../shared/causes/tasks.ts'
+import { toStoredCause, withStorableCause } from '../causes.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
@@ -17,6 +19,7 @@ export type StoreStep =
       readonly state: TaskState
       readonly message: string
       readonly error: string
+      readonly cause?: TaskCause
       readonly nowMs: number
     }
   | { readonly type: 'remove'; readonly taskId: string }
@@ -38,7 +41,7 @@ const EXECUTORS: Executors = {
       drainingSinceMs: task.draining ? task.drainingSinceMs : nowMs,
     }))
   },
-  declare(view, { taskId, state, message, error, nowMs }) {
+  declare(view, { taskId, state, message, error, cause, nowMs }) {
     changeTask(view, taskId, (task) => ({
       ...task,
       status: {
@@ -46,6 +49,7 @@ const EXECUTORS: Executors = {
         state,
         message,
         error,
+        cause: toStoredCause(view, cause),
         timestampMs: nowMs,
         appliedBy: '',
         appliedAtMs: nowMs,
@@ -59,7 +63,11 @@ const EXECUTORS: Executors = {
     if (view.get('service', service.id) === undefined) return
     // A rollback is the only way in which the orchestrator changes a spec.
     const atMs = service.updateStatus?.startedAtMs ?? 0
-    writeService(view, service, { cause: 'rolled back, because a new task failed', atMs })
+    writeService(view, withStorableCause(view, service), {
+      cause: 'rolled back, because a new task failed',
+      isRollback: true,
+      atMs,
+    })
   },
 }
 

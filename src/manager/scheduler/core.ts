@@ -12,6 +12,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import type { TaskCause } from '../../shared/causes/tasks.ts'
 import { effectiveMode } from '../service-state.ts'
 import { UNBOUND, type Binding } from '../volumes/index.ts'
 import { Candidates } from './candidates.ts'
@@ -49,6 +50,7 @@ export interface Refusal {
    */
   taskIds(): readonly string[]
   readonly reason: string
+  readonly cause: TaskCause
   /** The node to which the task's data bound it when it was refused. */
   readonly boundTo?: string
 }
@@ -217,6 +219,7 @@ export class SchedulerCore {
           group: `${key}:${task.id}`,
           taskIds: () => [task.id],
           reason: reason ?? '',
+          cause: causeOfBound(waiting, entry),
           boundTo: binding.nodeId,
         })
         continue
@@ -264,7 +267,7 @@ export class SchedulerCore {
       if (entry === undefined) {
         const reason = shares ? candidates.explainFor(service) : candidates.explain()
         group.stuckAt = this.#table.sequence
-        refusals.push({ group: group.key, taskIds: () => group.taskIds(), reason })
+        refusals.push({ group: group.key, taskIds: () => group.taskIds(), reason, cause: { code: 'no-suitable-node' } })
         return
       }
       assignments.push(this.#assign(next, entry, false))
@@ -425,4 +428,11 @@ function replicasOf(service: Service): number {
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.maxConcurrent
   return 0
+}
+
+/** A task that only its data keeps from other nodes waits for the volume, which may still move. */
+function causeOfBound({ task, binding }: BoundTask, entry: NodeEntry | undefined): TaskCause {
+  if (binding.waitsFor !== undefined) return binding.cause ?? { code: 'volume-unavailable' }
+  const isBoundByData = entry !== undefined && task.nodeId === '' && binding.explain !== undefined
+  return { code: isBoundByData ? 'volume-unavailable' : 'no-suitable-node' }
 }

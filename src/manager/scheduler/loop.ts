@@ -5,6 +5,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
+import { toStoredCause } from '../causes.ts'
 import { takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
@@ -204,14 +205,15 @@ function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number,
 }
 
 /** Writes why a task has no node, unless the status already contains that reason. */
-function writeRefusal(view: WriteView, taskId: string, { reason, boundTo = '' }: Refusal, nowMs: number): void {
+function writeRefusal(view: WriteView, taskId: string, { reason, cause, boundTo = '' }: Refusal, nowMs: number): void {
   const task = view.get('task', taskId)
   if (task?.status?.state !== TaskState.PENDING || task.status.error === reason) return
   if (bindingOf(view, task).nodeId !== boundTo) return
   const node = view.get('node', boundTo)
   // Only claimed volumes move away from a node that refuses their tasks.
   if (node !== undefined) claimVolumes(view, task, node)
-  view.update('task', { ...task, volumeNodeId: boundTo, status: { ...task.status, timestampMs: nowMs, error: reason } })
+  const status = { ...task.status, timestampMs: nowMs, error: reason, cause: toStoredCause(view, cause) }
+  view.update('task', { ...task, volumeNodeId: boundTo, status })
 }
 
 function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolean {

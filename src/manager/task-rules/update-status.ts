@@ -77,6 +77,7 @@ export function updatePaused(service: Service, taskId: string, nowMs: number): S
       completedAtMs: 0,
       state: rollback ? UpdateState.ROLLBACK_PAUSED : UpdateState.PAUSED,
       message: `${rollback ? 'rollback' : 'update'} paused due to failure or early termination of task ${taskId}`,
+      failedTaskId: taskId,
     },
   }
 }
@@ -98,6 +99,7 @@ export function updateRolledBack(service: Service, taskId: string, nowMs: number
       startedAtMs: nowMs,
       completedAtMs: 0,
       message: `update rolled back due to failure or early termination of task ${taskId}`,
+      failedTaskId: taskId,
     },
   }
 }

@@ -1,6 +1,7 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import { formatSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
+import type { TaskCause, TaskError } from '../../shared/causes/tasks.ts'
+import { explainSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -30,6 +31,8 @@ export interface Binding {
   readonly nodeId: string
   /** Why the task cannot be assigned at all. */
   readonly waitsFor?: string
+  /** What `waitsFor` means. Default: `volume-unavailable`. */
+  readonly cause?: TaskCause
   /** Returns the task's status if the node refuses it for this reason. */
   readonly explain?: (reason: string) => string
 }
@@ -39,22 +42,22 @@ export const UNBOUND: Binding = { nodeId: '' }
 type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>
 
 export function bindingOf(view: ReadView, task: Placed): Binding {
-  const waitsForFirst = findFirstReplica(view, task)
-  if (waitsForFirst !== undefined) return { nodeId: '', waitsFor: waitsForFirst }
+  const first = findFirstReplica(view, task)
+  if (first !== undefined) return { nodeId: '', waitsFor: first.error, cause: first.cause }
   const ofVolumes = bindToData(view, task)
   const binding = ofVolumes === UNBOUND ? bindToFolder(view, task) : ofVolumes
-  const waitsFor = binding.waitsFor ?? findRemoteServer(view, task)
-  return waitsFor === undefined ? binding : { nodeId: binding.nodeId, waitsFor }
+  const remote = binding.waitsFor === undefined ? findRemoteServer(view, task) : undefined
+  return remote ? { nodeId: binding.nodeId, waitsFor: remote.error, cause: remote.cause } : binding
 }
 
 /** Returns why a further replica of a database gets no node. A slot that has data already keeps it. */
-function findFirstReplica(view: ReadView, task: Placed): string | undefined {
+function findFirstReplica(view: ReadView, task: Placed): TaskError | undefined {
   const service = task.slot > 1 && task.sharesDatabase === false ? view.get('service', task.serviceId) : undefined
   const volume = service && findLoneVolume(view, service)
   if (volume === undefined || claimedBy(view, task).length > 0) return undefined
   return view.byName('volume', volume).some(({ labels }) => labels[SHARED_LABEL] === 'true')
     ? undefined
-    : formatSecondReplica(serviceNameOf(task), volume)
+    : explainSecondReplica(serviceNameOf(task), volume)
 }
 
 /** Another node may have a folder of the same name, without the files. */

@@ -15,7 +15,7 @@ import {
 import { locateFolder, type DataFolder } from '../../shared/service-spec/data-mounts.ts'
 import {
   findServiceDatabase,
-  formatDatabaseInUse,
+  explainDatabaseInUse,
   needsPeers,
   SHARED_LABEL,
 } from '../../shared/service-spec/databases.ts'
@@ -147,11 +147,8 @@ export function findRemoteServer(view: ReadView, task: VolumeUser & Pick<Task, '
     const node = view.get('node', other.nodeId)
     if (volume === undefined || node === undefined) continue
     const hostname = node.description?.hostname ?? node.id
-    const cure =
-      node.status?.state === NodeState.DOWN
-        ? `its node ${hostname} is down, but may still write: start that node, or switch it off and run "docker node rm --force ${hostname}"`
-        : undefined
-    return formatDatabaseInUse(toParty(task), toParty(other), `volume ${volume}`, cure)
+    const lostNode = node.status?.state === NodeState.DOWN ? hostname : undefined
+    return explainDatabaseInUse(toParty(task), { ...toParty(other), lostNode }, `volume ${volume}`)
   }
   return undefined
 }

@@ -2,9 +2,10 @@
  * The steps of an operation, which replaces the data of volumes: a move, a restore, a change of the driver or a failover.
  * All volumes of an operation take each step in one transaction. docs/design/volumes.md describes the phases.
  */
-import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../proto/gen/objects.ts'
+import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { followRestore } from '../../shared/replication/index.ts'
+import { keepsCauses } from '../causes.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
 import { toRestoredOrigin } from './origin.ts'
@@ -124,7 +125,17 @@ export function abortOperation(
   for (const volume of volumesOfOperation(view, operationId)) {
     const nodeId = volume.operation?.nodeId ?? ''
     const others = volume.failures.filter((failure) => failure.nodeId !== nodeId)
-    const failures = [...others, { operationId, nodeId, reason, atMs: nowMs, cancelled }].slice(-FAILURES_KEPT)
+    const nodes = [nodeId, volume.nodeId].map((id) => view.get('node', id))
+    const lost = keepsCauses(view) ? nodes.find((node) => node?.status?.state === NodeState.DOWN) : undefined
+    const failure = {
+      operationId,
+      nodeId,
+      reason,
+      atMs: nowMs,
+      cancelled,
+      ...(lost && { lostHostname: lost.description?.hostname }),
+    }
+    const failures = [...others, failure].slice(-FAILURES_KEPT)
     view.update('volume', { ...volume, operation: undefined, failures })
   }
 }

@@ -10,6 +10,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
+import { translateVolumeFailure } from '../../shared/causes/foreign-texts.ts'
 import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
@@ -55,7 +56,7 @@ function formatFailure(view: ReadView, { failures }: Volume): string {
   const last = failures.at(-1)
   if (last === undefined || last.cancelled) return ''
   // The history keeps a failure whose cause is gone.
-  const lost = /^node (\S+) is down$/.exec(last.reason)?.[1]
+  const lost = last.lostHostname ?? translateVolumeFailure(last.reason)
   const isStillDown = ({ id }: Node): boolean => hostnameOf(view, id) === lost && isDown(view, id)
   if (lost !== undefined && ![...view.list('node')].some(isStillDown)) return ''
   return `failed on ${hostnameOf(view, last.nodeId)}: ${last.reason}`
@@ -87,7 +88,7 @@ export function withVolumeNotice(view: ReadView, task: Task): Task {
     .flatMap((id) => view.get('volume', id) ?? [])
     .map((volume) => noticeFor(view, task, volume))
   const error = notices.find((text) => text !== '')
-  return error === undefined ? task : { ...task, status: { ...status, error } }
+  return error === undefined ? task : { ...task, status: { ...status, error, cause: { code: 'volume-unavailable' } } }
 }
 
 function noticeFor(view: ReadView, task: Task, volume: Volume): string {

@@ -32,7 +32,7 @@ export function toMessage(round: readonly DueMessage[], clusterId: string): Aler
 
 /** Names the fault of a machine, or else the reason that most problems share. */
 function formatHeadline(problems: readonly Problem[]): readonly string[] {
-  const toReason = ({ Message }: Problem): string => /: (.+?)(?: \(on \S+\))?\.$/.exec(Message)?.[1] ?? ''
+  const toReason = ({ Reason = '' }: Problem): string => Reason
   const [[reason, sharing] = ['', []]] = [...Map.groupBy(problems, toReason)]
     .filter(([text]) => text !== '')
     .sort(([, a], [, b]) => b.length - a.length)

@@ -3,6 +3,7 @@ import { HISTORY_LEVELS } from '../../shared/api-types/history.ts'
 import type { HistoryEvent, History, HistoryEntry, HistoryLevel } from '../../shared/api-types/history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
+import { describesRemoval } from '../../shared/causes/foreign-texts.ts'
 import { MAX_QUERY_RECORDS, type HistoryStore, type RecordQuery, type HistoryRecord } from './contract.ts'
 
 /**
@@ -86,7 +87,7 @@ function toSubject({ Service, Volume, Node }: HistoryEvent): string {
 
 /** Errors may contain the id of their task or container. */
 const toFoldKey = (event: HistoryEvent): string =>
-  `${toSubject(event)} ${event.Stack ?? ''} ${event.User ?? ''} ${event.Text.replaceAll(/[a-z\d]{25,}/g, '')}`
+  `${toSubject(event)} ${event.Stack ?? ''} ${event.User ?? ''} ${`${event.Text}${event.Quote ?? ''}`.replaceAll(/[a-z\d]{25,}/g, '')}`
 
 export interface HistoryQuery {
   /** An entry must concern one of these, if any is set. */
@@ -178,7 +179,8 @@ async function withRemovers(
   historyStore: Pick<HistoryStore, 'query'>,
   entries: readonly HistoryEntry[],
 ): Promise<readonly HistoryEntry[]> {
-  const isRemoval = ({ Service = '', Text }: HistoryEntry): boolean => Text === `${Service} was removed`
+  const isRemoval = ({ Removed, Service = '', Text }: HistoryEntry): boolean =>
+    Removed ?? describesRemoval(Text, Service)
   const removals = entries.filter(isRemoval)
   if (removals[0] === undefined) return entries
   const sinceMs = Date.parse(removals[0].Time) - MAX_REMOVAL_SKEW_MS

@@ -12,6 +12,7 @@ import type {
 import { EVENT_STACK, type EngineEvent } from '../api-types/events.ts'
 import { stackOfVariables } from '../api-types/git.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
+import { findTaskError, toPublicError } from '../causes/task-sentences.ts'
 import { mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
@@ -52,7 +53,9 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
     if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels))) return task
     const { spec, annotations, serviceAnnotations } = task
     const names = { annotations: bare(annotations), serviceAnnotations: bare(serviceAnnotations) }
-    return { ...task, ...names, spec: spec && bareTaskSpec(spec), logDriver: undefined }
+    const error = findTaskError(task.status)
+    const status = task.status && error ? { ...task.status, ...toPublicError(error) } : task.status
+    return { ...task, ...names, status, spec: spec && bareTaskSpec(spec), logDriver: undefined }
   },
 }
 
@@ -96,7 +99,8 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
   if (event.scope === 'swarm') {
     if (Type === 'node') return event
     const isHidden = (Type === 'secret' || Type === 'config') && !mayDeploy(user, event[EVENT_STACK] ?? '')
-    return !isHidden && maySee(user, event[EVENT_STACK] ?? '') ? event : undefined
+    if (isHidden || !maySee(user, event[EVENT_STACK] ?? '')) return undefined
+    return mayDeploy(user, event[EVENT_STACK] ?? '') ? event : withPublicError(event)
   }
   const { Attributes: all } = Actor
   // Of a node's own events, only those of tasks have a stack.
@@ -105,4 +109,12 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
   if (stack === undefined || !maySee(user, stack) || Action.startsWith('exec_')) return undefined
   const named = Object.entries(all).filter(([key]) => CONTAINER_ATTRIBUTES.includes(key))
   return { ...event, Actor: { ...Actor, Attributes: { ...harmlessLabels(all), ...Object.fromEntries(named) } } }
+}
+
+/** Gives the event of a failed task the fixed sentence of its cause. */
+function withPublicError(event: EngineEvent): EngineEvent {
+  const { Attributes } = event.Actor
+  const found = findTaskError({ error: Attributes['error'] ?? '', cause: { code: Attributes['cause'] ?? 'other' } })
+  if (found === undefined) return event
+  return { ...event, Actor: { ...event.Actor, Attributes: { ...Attributes, error: toPublicError(found).error } } }
 }

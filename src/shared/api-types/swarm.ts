@@ -3,6 +3,7 @@
  *
  * Fields that a request may omit or send as null are `Nullable`. Responses omit the same fields as Docker's.
  */
+import type { Cause } from './routes/causes.ts'
 import type { DeviceRequest, HealthConfig, Mount } from './containers.ts'
 
 /** Go's nil in JSON. */
@@ -278,6 +279,8 @@ export interface TaskStatus {
   readonly State: string
   readonly Message?: string
   readonly Err?: string
+  /** Only in Essaim: what `Err` means. */
+  readonly Cause?: Cause
   readonly ContainerStatus?: { readonly ContainerID: string; readonly PID: number; readonly ExitCode: number }
   readonly PortStatus: { readonly Ports?: readonly PortConfig[] }
 }

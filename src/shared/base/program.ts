@@ -136,7 +136,9 @@ function toResult(program: string, ending: Ending, { anyExitCode = false }: Comm
 }
 
 function toFailure(program: string, reason: string, exitCode = -1): EssaimError {
-  return internalError('program-failed', `${program} failed: ${reason}`, { facts: { exitCode, reason } })
+  return internalError('program-failed', `${program} failed: ${reason}`, {
+    facts: { exitCode, reason, ...(reason === TOO_LONG && { isOutputTooLong: true }) },
+  })
 }
 
 function toStartError(program: string, cause: unknown): EssaimError {

@@ -9,7 +9,8 @@ const PREFIXES = [
   ['node-unsuitable', /^assigned node no longer meets constraints$/],
   ['no-such-image', /^No such image/],
   ['cannot-run-command', /^starting container failed: .*exec: "/],
-  ['port-closed', /^port [\d or]+ does not accept connections|^task: ended before it accepted connections/],
+  ['port-closed', /^port [\d or]+ does not accept connections/],
+  ['ended-early', /^task: ended before it accepted connections/],
   ['volume-unavailable', /^(the data of )?volume \S+ is (on node|being|missing)|^the disk of node \S+ was set back/],
 ] as const
 
@@ -53,4 +54,56 @@ function translateDatabaseWait(error: string): TaskCause {
 /** Returns the id of the task that the message of an update blames. */
 export function translateUpdateMessage(message: string): string | undefined {
   return /task (\w+)$/.exec(message)?.[1]
+}
+
+/** Returns the hostname of the node whose loss has ended an operation on a volume. */
+export function translateVolumeFailure(reason: string): string | undefined {
+  return /^node (\S+) is down$/.exec(reason)?.[1]
+}
+
+/** Returns the hostname of the node that a network problem is about. */
+export function translateNetworkProblem(problem: string): string | undefined {
+  return / tasks on (\S+):/.exec(problem)?.[1]
+}
+
+export const describesRemoval = (historyText: string, service: string): boolean =>
+  historyText === `${service} was removed`
+
+export const describesRollback = (causeOfVersion: string): boolean => causeOfVersion.startsWith('rolled back')
+
+export const describesFailedCheck = (imageUpdateMessage: string): boolean => imageUpdateMessage.startsWith('cannot ')
+
+export const describesUsableBackup = (summary: string): boolean =>
+  /^(?!damaged|test-failed|incomplete).*\d[mhd] ago$/.test(summary)
+
+/** Returns the code for the error in the receipt of a replicated volume's copy. */
+export const translateReceipt = (error: string): string => (error.includes('btrfs failed') ? 'program-failed' : '')
+
+/** Returns the facts of a finding of `system check`. */
+export function translateFinding({ detail, remedy }: { readonly detail: string; readonly remedy: string }) {
+  return {
+    lacksPackage: remedy.startsWith('apt-get install'),
+    isUnchecked: detail.startsWith('cannot be checked without'),
+  }
+}
+
+/** Docker's clients match these texts too, so the Engine API cannot change them. */
+const ENGINE_ERRORS = [
+  ['not-a-manager', /not a swarm manager|not part of a swarm/i],
+  ['no-such-image', /no such image/i],
+  ['no-such-container', /^No such container/],
+  ['out-of-sequence', /out of sequence/],
+  ['not-implemented', /not implemented/i],
+] as const
+
+/** Returns what the message of an error of the Engine API means. Docker's replies have no codes. */
+export function translateEngineError(message: string): (typeof ENGINE_ERRORS)[number][0] | undefined {
+  return ENGINE_ERRORS.find(([, pattern]) => pattern.test(message))?.[0]
+}
+
+/** Returns why the engine could not run a container's command, or undefined if the command is not to blame. */
+export function translateStartError(message: string): 'not-found' | 'not-executable' | undefined {
+  if (/executable file not found|no such file or directory|system cannot find the file specified/.test(message))
+    return 'not-found'
+  return /permission denied|not a directory|is a directory/i.test(message) ? 'not-executable' : undefined
 }

@@ -1,7 +1,6 @@
 /** Says in plain words why a task has failed or waits. */
-import type { TaskStatus } from '../../../proto/gen/objects.ts'
 import { NODE_OUT_OF_MEMORY } from '../base/node-down.ts'
-import { type TaskCause, type TaskError, findTaskCause, lackedMemory } from './tasks.ts'
+import { type TaskCause, type TaskError, findTaskCause, lackedMemory, type StatusWithError } from './tasks.ts'
 
 /** A shell reports a signal as 128 plus its number. */
 const EXIT_MEANINGS: Readonly<Record<number, string>> = {
@@ -23,10 +22,13 @@ const FIXED_SENTENCES: Readonly<Partial<Record<TaskCause['code'], string>>> = {
 }
 
 /** Returns the error of a task with its cause, or undefined if it has none. */
-export function findTaskError(status: Pick<TaskStatus, 'error' | 'cause'> | undefined): TaskError | undefined {
+export function findTaskError(status: StatusWithError | undefined): TaskError | undefined {
   const cause = findTaskCause(status)
   return status && cause && { error: status.error, cause }
 }
+
+/** Returns true if only those who may see the task's spec may read its error. */
+export const isQuoting = ({ code }: TaskCause): boolean => code in FIXED_SENTENCES
 
 /** Returns the error for readers who may not see the task's spec. It quotes nothing. */
 export function toPublicError({ error, cause }: TaskError): TaskError {
@@ -46,6 +48,8 @@ export function formatTaskError({ error, cause }: TaskError): string {
       return `it ran out of memory (${formatMemoryLimit(cause)})`
     case 'node-out-of-memory':
       return `it ran out of memory (${NODE_OUT_OF_MEMORY})`
+    case 'ended-early':
+      return 'it ended before it accepted connections'
     case 'node-down':
       return 'its machine lost power or was restarted'
     default:

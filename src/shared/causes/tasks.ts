@@ -4,7 +4,6 @@
  * Whoever writes the error of a task also writes its cause. Decisions read only the cause. The error keeps Swarm's wording,
  * which scripts expect in `service ps`.
  */
-import type { StoredTaskCause, TaskStatus, UpdateStatus } from '../../../proto/gen/objects.ts'
 import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
 
 /** Causes that have no facts. */
@@ -19,6 +18,7 @@ const PLAIN_CODES = [
   'database-version',
   'disk-full',
   'port-closed',
+  'ended-early',
   'other',
 ] as const
 
@@ -42,8 +42,23 @@ export interface TaskError {
   readonly cause: TaskCause
 }
 
+/** A cause as it is stored or sent: `StoredTaskCause` in proto/objects.proto. */
+interface UncheckedCause {
+  readonly code: string
+  readonly exitCode?: number | undefined
+  readonly limitBytes?: number | undefined
+  readonly lackedMemory?: boolean | undefined
+  readonly holder?: string | undefined
+  readonly service?: string | undefined
+}
+
+export interface StatusWithError {
+  readonly error: string
+  readonly cause?: UncheckedCause | undefined
+}
+
 /** Turns a stored or reported cause into a valid one. Nodes are not trusted, and a later build may have further codes. */
-export function parseTaskCause(stored: StoredTaskCause): TaskCause {
+export function parseTaskCause(stored: UncheckedCause): TaskCause {
   const { code, exitCode = 0, limitBytes = 0, lackedMemory = false, service = '' } = stored
   switch (code) {
     case 'exited':
@@ -64,7 +79,7 @@ export function parseTaskCause(stored: StoredTaskCause): TaskCause {
 }
 
 /** Returns the cause of a task's error, or undefined if it has no error. */
-export function findTaskCause(status: Pick<TaskStatus, 'error' | 'cause'> | undefined): TaskCause | undefined {
+export function findTaskCause(status: StatusWithError | undefined): TaskCause | undefined {
   if (status === undefined || status.error === '') return undefined
   return status.cause === undefined ? translateTaskError(status.error) : parseTaskCause(status.cause)
 }
@@ -76,6 +91,8 @@ export function lackedMemory(cause: TaskCause | undefined): boolean {
 }
 
 /** Returns the id of the task that has paused an update or rolled it back, or undefined if none has. */
-export function findFailedTaskId(status: UpdateStatus | undefined): string | undefined {
+export function findFailedTaskId(
+  status: { readonly message: string; readonly failedTaskId?: string | undefined } | undefined,
+): string | undefined {
   return status && (status.failedTaskId ?? translateUpdateMessage(status.message))
 }

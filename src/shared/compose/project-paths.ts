@@ -208,6 +208,7 @@ function decide(conversion: Conversion, mount: ProjectMount): Outcome {
 }
 
 function decideFile({ warn }: Conversion, mount: ProjectMount, { start }: FolderEntry & { kind: 'file' }): Outcome {
+  // eslint-disable-next-line essaim/no-text-decisions -- the magic number of a file
   const isData = DATA_FILE.test(basename(mount.path)) || String.fromCharCode(...start).startsWith('SQLite format 3')
   const advice = 'keep the file in a folder, and mount a named volume there'
   if (isData) return { refusal: `${mount.source} holds data, which each release would replace; ${advice}` }

@@ -98,6 +98,7 @@ function checkRouters(labels: Labels): void {
   const section = tree.below('traefik.http.routers')
   const lost = section.names().find((name) => !routers.some((router) => router.name === name))
   if (lost === undefined) return
+  // eslint-disable-next-line essaim/no-text-decisions -- finds the key of a label, whatever the words around it
   const why = warnings.find((warning) => warning.includes(`.routers.${lost}.`)) ?? warnings.join('; ')
   throw badLabel(`nothing was imported, because the requests of the router ${lost} would go to other routers: ${why}`)
 }
@@ -118,6 +119,7 @@ export function importedItems(services: readonly HttpService[]): readonly ItemRe
     setting: (name) => (name === 'constraints' ? problemAt(settings, '.constraints ') : undefined),
     'tls-options': (name) => settings.tlsOptions.get(name),
   }
+  // eslint-disable-next-line essaim/no-text-decisions -- finds the key of a label, whatever the words around it
   const warningsByItem = Map.groupBy(warnings, (warning) => itemOf(/traefik\.\S+/.exec(warning)?.[0] ?? ''))
   return [...new Set(Object.keys(labels).flatMap((key) => itemOf(key) ?? []))].sort().map((name) => {
     const [kind = '', own = ''] = name.split(/\/(.*)/s)
@@ -138,5 +140,6 @@ function entryPointOf(settings: TraefikSettings, name: string): object | undefin
 
 /** Returns the entry point that an option has closed. */
 function problemAt({ entryPoints }: TraefikSettings, option: string): object | undefined {
+  // eslint-disable-next-line essaim/no-text-decisions -- finds the key of a label, whatever the words around it
   return Object.values(entryPoints).find((each) => 'problem' in each && each.problem.includes(option))
 }

@@ -1,6 +1,7 @@
 /** Finds plain containers that crash in a loop, and kills for lack of memory. Only their nodes know of both. */
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ContainerTrouble } from '../../../proto/gen/status.ts'
+import { findTaskCause } from '../causes/tasks.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, formatCount, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 
@@ -57,7 +58,7 @@ function findTaskKills({ services }: StatusFacts, node: Node, taskIds: ReadonlyS
       )
     if (task === undefined) return []
     const subject = toServiceSubject(service)
-    const isNodeFull = task.status?.error.includes('the node has no memory left') === true
+    const isNodeFull = findTaskCause(task.status)?.code === 'node-out-of-memory'
     return createFinding('out-of-memory', `memory/${service.id}`, {
       subject,
       message: `A process of service ${subject.name} was killed, because ${isNodeFull ? 'its node' : 'it'} ran out of memory (on ${toNodeSubject(node).name})`,

@@ -12,7 +12,9 @@ export interface ProblemFinding extends Problem {
 }
 
 type FindingFields = Pick<ProblemFinding, 'subject' | 'message' | 'advice'> &
-  Partial<Pick<ProblemFinding, 'critical' | 'detail' | 'sinceMs' | 'causes' | 'covers'>>
+  Partial<
+    Pick<ProblemFinding, 'critical' | 'detail' | 'sinceMs' | 'causes' | 'covers' | 'causeCode' | 'reason' | 'quote'>
+  >
 
 /** Two such texts fit into a message of Discord, the smallest among the targets of alerts. */
 const MAX_TEXT_LENGTH = 600
@@ -29,7 +31,9 @@ export function createFinding(
   { causes = [], ...fields }: FindingFields,
 ): ProblemFinding {
   const [message = '', detail = '', advice = ''] = [fields.message, fields.detail ?? '', fields.advice].map(toText)
-  return { ...Problem.create({ ...fields, id: toText(id), kind, message, detail, advice }), causes }
+  const reason = fields.reason && toText(fields.reason)
+  const quote = fields.quote && toText(fields.quote)
+  return { ...Problem.create({ ...fields, id: toText(id), kind, message, detail, advice, reason, quote }), causes }
 }
 
 export const CLUSTER: Subject = { type: 'cluster', id: '', name: 'cluster', stack: '' }
@@ -59,6 +63,7 @@ export const formatProblem = (problem: Problem): string => `${formatMessage(prob
 
 export function toApiProblem(problem: Problem): ApiProblem {
   const { type, id, name, stack } = problem.subject ?? CLUSTER
+  const reason = problem.reason ?? problem.detail
   return {
     ID: problem.id,
     Kind: problem.kind as ProblemKind,
@@ -66,6 +71,8 @@ export function toApiProblem(problem: Problem): ApiProblem {
     Subject: { Type: type as ProblemSubject['Type'], ID: id, Name: name },
     Stack: stack,
     Message: formatMessage(problem),
+    ...(reason !== '' && { Reason: reason }),
+    ...(problem.causeCode !== undefined && { CauseCode: problem.causeCode }),
     Advice: `${problem.advice}.`,
     Services: problem.services.map((service) => service.name),
     Since: problem.sinceMs === 0 ? null : formatRfc3339(problem.sinceMs),

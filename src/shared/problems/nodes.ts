@@ -1,6 +1,7 @@
 /** Finds problems of nodes, of their disks and network, and of the managers' majority. */
 import { NodeAvailability, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { NodeReport } from '../../../proto/gen/status.ts'
+import { type NetworkProblem, listNetworkProblems } from '../causes/nodes.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
 import { isRebooting } from './maintenance.ts'
@@ -127,18 +128,18 @@ function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
 /** Both ends report a broken path, and one firewall breaks many. So all reports are one problem. */
 function findNetworkProblem({ nodes }: StatusFacts): readonly ProblemFinding[] {
   const silent = [...nodes.values()].filter(({ status }) => status?.state !== NodeState.READY)
-  const isAboutSilent = (text: string): boolean =>
-    silent.some((node) => text.includes(` tasks on ${toNodeSubject(node).name}:`))
+  const isAboutSilent = ({ hostname }: NetworkProblem): boolean =>
+    silent.some((node) => toNodeSubject(node).name === hostname)
   const [first, ...others] = [...nodes.values()]
     .filter((node) => !silent.includes(node))
-    .flatMap(({ description }) => description?.networkProblems ?? [])
-    .filter((text) => !isAboutSilent(text))
+    .flatMap(({ description }) => listNetworkProblems(description))
+    .filter((problem) => !isAboutSilent(problem))
   if (first === undefined) return []
   return [
     createFinding('network', 'network', {
       critical: true,
       subject: CLUSTER,
-      message: `Node ${first}${others.length > 0 ? ` (and ${formatCount(others.length, 'more broken path')})` : ''}`,
+      message: `Node ${first.text}${others.length > 0 ? ` (and ${formatCount(others.length, 'more broken path')})` : ''}`,
       advice: 'Run "docker node ls" to see what each node reports',
     }),
   ]

@@ -1,5 +1,6 @@
 /** Finds failed releases, and stacks that compete for a route. */
 import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
+import { findReleaseCause, formatPublicCause } from '../causes/releases.ts'
 import type { RouteConflict, StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 
@@ -17,11 +18,14 @@ export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusF
   return [...failed.map(toFailedRelease), ...routeConflicts.flatMap(toConflicts)]
 }
 
-function toFailedRelease({ id, stack, number, user, error, notes, meta }: Release): ProblemFinding {
+function toFailedRelease(release: Release): ProblemFinding {
+  const { id, stack, number, user, notes, meta } = release
+  const cause = findReleaseCause(release)
   return createFinding('release-failed', `release/${id}`, {
     subject: { type: 'stack', id: '', name: stack, stack },
     message: `Release ${number} of ${stack}${user && ` by ${user}`} has failed`,
-    detail: [error, ...notes].join('; '),
+    detail: [cause ? formatPublicCause(cause) : release.error, ...notes].join('; '),
+    causeCode: cause?.code,
     advice: `See "essaim stack history ${stack} ${number}", and deploy a version that works`,
     sinceMs: meta?.createdAtMs ?? 0,
   })

@@ -1,7 +1,8 @@
 /** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
 import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { ProblemKind } from '../api-types/status.ts'
-import { NODE_WENT_DOWN } from '../base/node-down.ts'
+import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../causes/task-sentences.ts'
+import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -45,17 +46,21 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
   if (diagnosis === undefined) return undefined
   const { kind, critical, text, task, sinceMs, causes = [] } = diagnosis
   const named = toServiceSubject(subject.service)
-  const isOutOfSpace = /no space left|ENOSPC/i.test(task?.status?.error ?? '')
+  const cause = findTaskCause(task?.status)
+  const { reason, place, quote } = task ? explain(facts, task) : NO_EXPLANATION
   return createFinding(kind, `service/${named.id}`, {
     critical,
     subject: named,
-    message: `${subject.isJob ? 'Job' : 'Service'} ${named.name} ${text}${task ? `: ${explain(facts, task)}` : ''}`,
-    ...(task?.status?.error.includes('the node has no memory left')
+    message: `${subject.isJob ? 'Job' : 'Service'} ${named.name} ${text}${reason && `: ${reason}`}${place}`,
+    reason,
+    quote,
+    causeCode: cause?.code,
+    ...(task && cause?.code === 'node-out-of-memory'
       ? explainFullNode(facts, named.name, task.nodeId)
       : { advice: diagnosis.advice ?? advise(named.name, task) }),
     sinceMs,
     causes: [
-      ...(isOutOfSpace ? [`disk/${task?.nodeId ?? ''}`] : []),
+      ...(cause?.code === 'disk-full' ? [`disk/${task?.nodeId ?? ''}`] : []),
       ...findVolumes(facts, named.name)
         .filter(({ missing, nodeId }) => missing || !facts.nodes.has(nodeId))
         .map(({ id }) => `volume/${id}`),
@@ -73,7 +78,7 @@ function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): 
   const ofRun = slots.map((tasks) => tasks.filter((task) => (task.jobIteration ?? 0) === run))
   // A task that has ended with its machine says nothing about the job, if another one repeats it.
   const isFailure = (task: Task, _: number, tasks: readonly Task[]): boolean =>
-    hasFailed(task) && !(task.status?.error.endsWith(NODE_WENT_DOWN) && !tasks.every(hasEnded))
+    hasFailed(task) && !(findTaskCause(task.status)?.code === 'node-down' && !tasks.every(hasEnded))
   const [failed] = ofRun.flatMap((tasks) => (tasks.some(hasCompleted) ? [] : tasks.filter(isFailure)))
   if (failed)
     return { kind: 'job-failed', critical: false, text: 'has failed', task: failed, sinceMs: toChangedMs(failed) }
@@ -84,16 +89,16 @@ function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): 
 }
 
 function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
-  const { state, message = '', startedAtMs = 0 } = service.updateStatus ?? {}
+  const { state, startedAtMs = 0 } = service.updateStatus ?? {}
   const paused = { kind: 'update-paused', critical: isOut(facts, slots), sinceMs: startedAtMs } as const
   const { name } = toServiceSubject(service)
   if (state === UpdateState.PAUSED || state === UpdateState.ROLLBACK_PAUSED) {
     const [what, undo] =
       state === UpdateState.PAUSED ? ['update', `, or run "docker service rollback ${name}"`] : ['rollback', '']
     const tasks = slots.flat()
-    const task = tasks.find(({ id }) => message.endsWith(id)) ?? tasks.find(hasFailed)
+    const task = tasks.find(({ id }) => id === findFailedTaskId(service.updateStatus)) ?? tasks.find(hasFailed)
     // A task that could not start has no logs, and those of a task without enough memory do not show the cause.
-    const showsCause = task && (toState(task) === TaskState.REJECTED || task.status?.error.includes('out of memory'))
+    const showsCause = task && (toState(task) === TaskState.REJECTED || lackedMemory(findTaskCause(task.status)))
     const advice = `${showsCause ? 'Deploy' : `Read "docker service logs ${name}"; then deploy`} a version that works${undo}`
     return { ...paused, text: `has paused its ${what}, because a task has failed`, task, advice }
   }
@@ -175,17 +180,31 @@ function findLostNodes({ nodes }: StatusFacts, tasks: Slot): readonly string[] {
     .map((id) => `node/${id}`)
 }
 
-function explain(facts: StatusFacts, task: Task): string {
-  const { error = '', message = '' } = task.status ?? {}
+interface Explanation {
+  readonly reason: string
+  /** Such as " (on w1)", or ''. */
+  readonly place: string
+  /** The task's own error, if `reason` leaves it out. */
+  readonly quote?: string
+}
+
+const NO_EXPLANATION: Explanation = { reason: '', place: '' }
+
+function explain(facts: StatusFacts, task: Task): Explanation {
   const node = formatHostname(facts, task.nodeId)
-  if (isDown(facts.nodes.get(task.nodeId)) && !hasFailed(task)) return `its node ${node} is down`
-  const reason = error
-    .replace(/^.*its node went down$/, 'its machine lost power or was restarted')
-    .replace(/^task: non-zero exit \((\d+)\)/, 'it exits with code $1')
-    .replace(/^killed: out of memory/, 'it runs out of memory')
-    .replace('dockerexec: unhealthy container', 'its health check fails')
-  const fallback = hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${message}`
-  return `${reason || fallback}${task.nodeId === '' ? '' : ` (on ${node})`}`
+  if (isDown(facts.nodes.get(task.nodeId)) && !hasFailed(task)) return { reason: `its node ${node} is down`, place: '' }
+  const place = task.nodeId === '' ? '' : ` (on ${node})`
+  const found = findTaskError(task.status)
+  if (found !== undefined)
+    return {
+      reason: formatLastingError(toPublicError(found)),
+      place,
+      ...(isQuoting(found.cause) && { quote: found.error }),
+    }
+  return {
+    reason: hasCompleted(task) ? 'its command ends with code 0' : `a task is still ${task.status?.message ?? ''}`,
+    place,
+  }
 }
 
 const LISTED_SERVICES = 5
@@ -205,11 +224,11 @@ function explainFullNode({ services }: StatusFacts, name: string, nodeId: string
 }
 
 function advise(name: string, task: Task | undefined): string {
-  const error = task?.status?.error ?? ''
-  if (error.includes('out of memory'))
+  const cause = findTaskCause(task?.status)
+  if (lackedMemory(cause))
     return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
   if (isHeldBack(task?.status)) return 'Keep one server for this database'
-  if (error.startsWith('no suitable node'))
+  if (cause?.code === 'no-suitable-node')
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
   if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`
   return `See "docker service ps --no-trunc ${name}"`

@@ -5,7 +5,7 @@
  * servers. It reports them in `ContainerStatus.database`.
  */
 import { TaskState, type TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
-import { findTaskCause } from '../causes/tasks.ts'
+import { findTaskCause, type TaskError, type DatabaseHolder } from '../causes/tasks.ts'
 
 /** With `true` on a service, a container or a volume, several database servers may use the same files. */
 export const SHARED_LABEL = 'essaim.volume.shared'
@@ -311,6 +311,8 @@ interface Party {
   /** A slot such as `db.1`, or a container. */
   readonly name: string
   readonly service?: string
+  /** The hostname of its node, if that is down. */
+  readonly lostNode?: string | undefined
 }
 
 /**
@@ -318,26 +320,42 @@ interface Party {
  *
  * @param place such as "volume db-data"
  */
-export function formatDatabaseInUse(own: Party, other: Party, place: string, cure = findCure(own, other)): string {
-  return (
-    `${IN_USE} ${other.name}: a second server would damage the files in ${place}; ${cure} ` +
+export function explainDatabaseInUse(own: Party, other: Party, place: string): TaskError {
+  const holder = classifyHolder(own, other)
+  const error =
+    `${IN_USE} ${other.name}: a second server would damage the files in ${place}; ${formatCure(holder, own, other)} ` +
     `(the label ${SHARED_LABEL}=true allows sharing)`
-  )
+  return { error, cause: { code: 'database-in-use', holder, service: other.service ?? '' } }
 }
 
-/** As `formatDatabaseInUse`, for a further replica on whichever node. */
-export function formatSecondReplica(service: string, volume: string): string {
-  return (
+/** As `explainDatabaseInUse`, for a further replica on whichever node. */
+export function explainSecondReplica(service: string, volume: string): TaskError {
+  const error =
     `${IN_USE} ${service}.1: a second server would answer from an empty database, or damage the one in volume ${volume}; ` +
     `run one replica with "docker service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
-  )
+  return { error, cause: { code: 'database-in-use', holder: 'replica', service } }
 }
 
-function findCure(own: Party, { name, service }: Party): string {
-  if (service === undefined) return `stop that container with "docker stop ${name}"`
-  if (own.name === name) return 'this task starts when the old one has stopped'
-  if (own.service === service) return `run one replica with "docker service scale ${service}=1"`
-  return own.service === undefined
-    ? `stop that service with "docker service scale ${service}=0"`
-    : `if you have renamed the service, remove the old one with "docker service rm ${service}"`
+function classifyHolder(own: Party, other: Party): DatabaseHolder {
+  if (other.lostNode !== undefined) return 'lost-node'
+  if (other.service === undefined) return 'container'
+  if (own.name === other.name) return 'old-task'
+  return own.service === other.service ? 'replica' : 'other-service'
+}
+
+function formatCure(holder: DatabaseHolder, own: Party, { name, service = '', lostNode = '' }: Party): string {
+  switch (holder) {
+    case 'lost-node':
+      return `its node ${lostNode} is down, but may still write: start that node, or switch it off and run "docker node rm --force ${lostNode}"`
+    case 'container':
+      return `stop that container with "docker stop ${name}"`
+    case 'old-task':
+      return 'this task starts when the old one has stopped'
+    case 'replica':
+      return `run one replica with "docker service scale ${service}=1"`
+    case 'other-service':
+      return own.service === undefined
+        ? `stop that service with "docker service scale ${service}=0"`
+        : `if you have renamed the service, remove the old one with "docker service rm ${service}"`
+  }
 }

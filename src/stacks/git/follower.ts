@@ -219,6 +219,8 @@ class Follower {
   }
 }
 
+const PACKAGES_MISSING = 'the leader needs the packages git and openssh-client'
+
 /** git's own texts are about its terminal and its files. */
 const EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
   [/could not read Username|Authentication failed/, 'it does not exist, or needs a valid token (--git-token-file)'],
@@ -231,12 +233,17 @@ const EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
     /certificate verification failed|SSL certificate problem/,
     "the server's certificate is not trusted; name its CA with --git-ca",
   ],
-  [/ssh: not found|git is not installed/, 'the leader needs the packages git and openssh-client'],
-  [/its address is not public/, 'its address is not public, so only an admin may connect it'],
+  [/ssh: not found/, PACKAGES_MISSING],
 ]
 
-function toFailure({ token }: GitSource, error: unknown) {
+function explainFailure(error: unknown): string {
+  if (hasCode(error, 'git-missing')) return PACKAGES_MISSING
+  if (hasCode(error, 'private-address')) return 'its address is not public, so only an admin may connect it'
   const message = messageOf(error)
-  const [, text = message] = EXPLANATIONS.find(([pattern]) => pattern.test(message)) ?? []
+  return EXPLANATIONS.find(([pattern]) => pattern.test(message))?.[1] ?? message
+}
+
+function toFailure({ token }: GitSource, error: unknown) {
+  const text = explainFailure(error)
   return { $case: 'error', value: toText(text, MAX_ERROR_LENGTH, [parseToken(token).token]) } as const
 }

@@ -185,7 +185,7 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
     } catch (error) {
       // These steps need no network, so they would fail again.
       if (!hasCode(error, 'git-failed')) throw error
-      throw invalidArgument('bad-commit', error.message.includes('output is longer') ? TOO_LARGE : error.message)
+      throw invalidArgument('bad-commit', error.facts['isOutputTooLong'] === true ? TOO_LARGE : error.message)
     }
   })
 }

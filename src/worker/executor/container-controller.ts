@@ -17,7 +17,7 @@ import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
-import { exitText, type Exit } from '../tasks/transitions.ts'
+import { toExitError, type Exit } from '../tasks/transitions.ts'
 import {
   clusterAddresses,
   containerRequest,
@@ -204,7 +204,7 @@ class ContainerController {
       signal.throwIfAborted()
       // The message starts with Docker's text, followed by the reason.
       const reason = explainError(error)
-      const message = reason.startsWith('No such image') ? reason : `No such image: ${image} (${reason})`
+      const message = hasCode(error, 'no-such-image') ? reason : `No such image: ${image} (${reason})`
       throw notFound('no-such-image', message, { cause: error })
     }
   }
@@ -284,7 +284,7 @@ class ContainerController {
       // ended.
       return
     }
-    if (!state.Running) throw failedExit(await this.#exitOf(id, { exitCode: state.ExitCode }))
+    if (!state.Running) throw toExitError(await this.#exitOf(id, { exitCode: state.ExitCode }))
     const ended = new AbortController()
     try {
       const outcome = await Promise.race([
@@ -292,8 +292,8 @@ class ContainerController {
         this.#components.engine.wait(id, 'not-running', AbortSignal.any([signal, ended.signal])),
       ])
       if (outcome === 'healthy') return
-      if (outcome === 'unhealthy') throw failedExit(await this.#stopUnhealthy(id, signal))
-      throw failedExit(await this.#exitOf(id, outcome))
+      if (outcome === 'unhealthy') throw toExitError(await this.#stopUnhealthy(id, signal))
+      throw toExitError(await this.#exitOf(id, outcome))
     } finally {
       ended.abort()
     }
@@ -308,8 +308,9 @@ class ContainerController {
     }
     if (await untilListening({ clock: this.#components.clock, ports, listeners, explain }, signal)) return
     const { Id: id, State: state } = await this.#existing()
-    const error = state.ExitCode === 0 ? `ended before it accepted connections on port ${ports.join(' or ')}` : ''
-    throw failedExit(await this.#exitOf(id, { exitCode: state.ExitCode, ...(error !== '' && { error }) }))
+    if (state.ExitCode !== 0) throw toExitError(await this.#exitOf(id, { exitCode: state.ExitCode }))
+    const error = `ended before it accepted connections on port ${ports.join(' or ')}`
+    throw toExitError({ exitCode: 0, error, cause: { code: 'ended-early' } })
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {
@@ -347,6 +348,7 @@ class ContainerController {
     return {
       exitCode: state.ExitCode,
       error: state.OOMKilled ? `${UNHEALTHY}; a process was killed: out of memory` : UNHEALTHY,
+      cause: { code: 'unhealthy', exitCode: state.ExitCode, lackedMemory: state.OOMKilled },
     }
   }
 
@@ -450,15 +452,6 @@ class ContainerController {
       }),
     )
   }
-}
-
-function failedExit(exit: Exit): EssaimError {
-  return new EssaimError({
-    class: 'internal',
-    code: 'task-exited',
-    message: exitText(exit),
-    facts: { exitCode: exit.exitCode },
-  })
 }
 
 export async function removeContainer(engine: Pick<ContainerEngine, 'remove'>, id: string): Promise<void> {

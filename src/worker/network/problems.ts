@@ -26,3 +26,9 @@ export function explainUnreachable(own: Node | undefined, nodes: readonly Unreac
     .slice(0, MAX_PROBLEMS)
     .map((node) => `${name} cannot reach the tasks on ${node.peer.hostname}: ${causeOf(node)}`)
 }
+
+/** Returns the value of `NodeDescription.unreachable_hostnames` that belongs to these sentences. */
+export function listHostnames(nodes: readonly UnreachableNode[]): string | undefined {
+  const hostnames = nodes.slice(0, MAX_PROBLEMS).map(({ peer }) => peer.hostname)
+  return hostnames.length === 0 ? undefined : hostnames.join()
+}

@@ -2,7 +2,7 @@
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { sleep } from '../../shared/base/clock.ts'
-import { explainError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
@@ -15,6 +15,7 @@ import {
   nextStep,
   type Outcome,
   type TaskStep,
+  toTaskError,
 } from './transitions.ts'
 
 export interface RunnerComponents {
@@ -152,14 +153,14 @@ export class TaskRunner {
         )
         if (kind === 'start')
           await this.#controller.untilListening?.(operation.signal, (error) =>
-            this.#advance({ state: TaskState.STARTING, message: 'starting', error }),
+            this.#advance({ state: TaskState.STARTING, message: 'starting', error, cause: { code: 'port-closed' } }),
           )
         outcome = afterSuccess(kind)
       }
     } catch (error) {
       // The step was interrupted. The desired state decides what follows.
       if (operation.signal.aborted) return
-      outcome = afterFailure(this.#status.state, this.#task.desiredState, explainError(error))
+      outcome = afterFailure(this.#status.state, this.#task.desiredState, error)
       this.#components.logger.debug({ taskId: this.#task.id, step: kind, error: messageOf(error) }, 'task failed')
     } finally {
       this.#operation = undefined
@@ -179,9 +180,9 @@ export class TaskRunner {
         return
       } catch (thrown) {
         if (!hasCode(thrown, 'database-in-use')) throw thrown
-        const error = messageOf(thrown)
+        const { error, cause } = toTaskError(thrown)
         if (error !== this.#status.error)
-          await this.#advanceWithFacts({ state: TaskState.STARTING, message: 'starting', error })
+          await this.#advanceWithFacts({ state: TaskState.STARTING, message: 'starting', error, cause })
       }
       await sleep(this.#components.clock, HELD_BACK_RETRY_MS, signal)
     }
@@ -211,6 +212,7 @@ export class TaskRunner {
       state: outcome.state,
       message: outcome.message,
       error: outcome.error,
+      ...(outcome.cause && { cause: outcome.cause }),
       container: facts.container ?? this.#status.container,
       ports: facts.ports,
       appliedBy: this.#components.nodeId,

@@ -5,6 +5,11 @@
  * runner executes it, and passes the result to `afterSuccess`, `afterExit` or `afterFailure`.
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
+import { EssaimError, internalError, explainError, hasCode } from '../../shared/base/errors.ts'
+import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
+import { mentionsFullDisk } from '../../shared/causes/foreign-texts.ts'
+import { formatMemoryLimit } from '../../shared/causes/task-sentences.ts'
+import { type TaskCause, type TaskError, parseTaskCause } from '../../shared/causes/tasks.ts'
 
 export type TaskStep =
   /** Nothing to do until the desired state changes. */
@@ -20,6 +25,8 @@ export interface Outcome {
   readonly state: TaskState
   readonly message: string
   readonly error: string
+  /** Set with every error. */
+  readonly cause?: TaskCause | undefined
 }
 
 export interface Exit {
@@ -28,6 +35,8 @@ export interface Exit {
   readonly error: string
   /** Set if the kernel has killed a process of the task for lack of memory. `limitBytes` is 0 without a limit. */
   readonly outOfMemory?: { readonly limitBytes: number }
+  /** Set if the executor has ended the task, or judges its end as a failure. */
+  readonly cause?: TaskCause
 }
 
 /** Exit code after SIGKILL. */
@@ -58,15 +67,38 @@ export function afterSuccess(step: 'prepare' | 'start' | 'shutdown'): Outcome {
 /** Returns the outcome after `wait`. */
 export function afterExit(exit: Exit): Outcome {
   if (exit.exitCode === 0 && exit.error === '') return { state: TaskState.COMPLETE, message: 'finished', error: '' }
-  return { state: TaskState.FAILED, message: 'started', error: exitText(exit) }
+  return { state: TaskState.FAILED, message: 'started', error: exitText(exit), cause: toExitCause(exit) }
+}
+
+function toExitCause({ exitCode, error, outOfMemory, cause }: Exit): TaskCause {
+  if (cause !== undefined) return cause
+  if (error === NODE_WENT_DOWN) return { code: 'node-down', exitCode }
+  if (error === NODE_OUT_OF_MEMORY) return { code: 'node-out-of-memory', exitCode }
+  if (error !== '') return { code: 'other' }
+  return outOfMemory ? { code: 'out-of-memory', exitCode, ...outOfMemory } : { code: 'exited', exitCode }
+}
+
+/** Returns the error for a task that has ended while it was starting. */
+export function toExitError(exit: Exit): EssaimError {
+  return internalError('task-exited', exitText(exit), { facts: { exitCode: exit.exitCode, ...toExitCause(exit) } })
+}
+
+/** Returns what the status of a task says about the error of a step. An error with the code of a cause has its facts too. */
+export function toTaskError(thrown: unknown): TaskError {
+  const error = explainError(thrown)
+  if (mentionsFullDisk(error)) return { error, cause: { code: 'disk-full' } }
+  const origin = hasCode(thrown, 'container-start-failed') ? thrown.cause : thrown
+  if (!(origin instanceof EssaimError)) return { error, cause: { code: 'other' } }
+  // The facts of `task-exited` have a code of their own.
+  return { error, cause: parseTaskCause({ code: origin.code, ...origin.facts }) }
 }
 
 /** Returns the message with which `service ps` shows how a task ended. */
-export function exitText(exit: Exit): string {
+function exitText(exit: Exit): string {
   if (exit.exitCode === 0 && exit.error !== '') return `task: ${exit.error}`
   const status = `task: non-zero exit (${exit.exitCode})`
   if (exit.outOfMemory === undefined) return exit.error === '' ? status : `${status}: ${exit.error}`
-  const reason = exit.error || `limit ${Math.round(exit.outOfMemory.limitBytes / 2 ** 20)} MiB`
+  const reason = exit.error || formatMemoryLimit(exit.outOfMemory)
   // `service ps` shows only the first 30 characters.
   return exit.exitCode === KILLED
     ? `killed: out of memory (${reason})`
@@ -77,11 +109,12 @@ export function exitText(exit: Exit): string {
  * Returns the outcome of a failed step. A task that had not started is REJECTED, and one that had started is FAILED. If
  * it was to be shut down anyway, it is SHUTDOWN.
  */
-export function afterFailure(observed: TaskState, desired: TaskState, error: string): Outcome {
-  if (desired >= TaskState.SHUTDOWN) return { state: TaskState.SHUTDOWN, message: 'shutdown', error }
+export function afterFailure(observed: TaskState, desired: TaskState, thrown: unknown): Outcome {
+  const error = toTaskError(thrown)
+  if (desired >= TaskState.SHUTDOWN) return { state: TaskState.SHUTDOWN, message: 'shutdown', ...error }
   if (observed >= TaskState.STARTING)
-    return { state: TaskState.FAILED, message: observed >= TaskState.RUNNING ? 'started' : 'starting', error }
-  return { state: TaskState.REJECTED, message: observed >= TaskState.PREPARING ? 'preparing' : 'assigned', error }
+    return { state: TaskState.FAILED, message: observed >= TaskState.RUNNING ? 'started' : 'starting', ...error }
+  return { state: TaskState.REJECTED, message: observed >= TaskState.PREPARING ? 'preparing' : 'assigned', ...error }
 }
 
 /** Returns whether the desired state makes the current step pointless, so that it must be aborted. */

@@ -1,6 +1,8 @@
 /** Says in words what the tasks of a service are doing, and why they are where they are. */
 import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { parseTaskError } from '../../../../src/shared/causes/json.ts'
+import { formatTaskError } from '../../../../src/shared/causes/task-sentences.ts'
 import { formatList, formatSentence, hasEnded, serviceNameOf, type Description } from '../../ui/index.ts'
 
 /** Returns the name under which the metrics know a task. */
@@ -40,7 +42,8 @@ const STEPS: Readonly<Record<string, string>> = {
 
 export function describeTask(task: Task, service: Service): Description & { readonly reason: string } {
   const { State: state, Err = '', Message = '' } = task.Status
-  const reason = formatSentence(Err.replace(/^task: non-zero exit \((\d+)\)/, 'it exited with status $1'))
+  const error = parseTaskError(task.Status)
+  const reason = formatSentence(error ? formatTaskError(error) : '')
   if (state === 'failed') return { tone: 'danger', text: 'Failed', reason }
   if (state === 'rejected') return { tone: 'danger', text: 'Could not start', reason }
   if (hasEnded(task)) return { tone: 'idle', text: state === 'complete' ? 'Completed' : 'Stopped', reason }

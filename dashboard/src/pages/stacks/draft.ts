@@ -153,6 +153,7 @@ export function findMistake(draft: Draft, basis: Basis): Mistake | undefined {
     return undefined
   } catch (error) {
     const whole = withoutFolder(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
+    // eslint-disable-next-line essaim/no-text-decisions -- the position in an error has a fixed format, as a compiler's
     const [, before, within] = /^compose\.yaml:(\d+)|^yaml: compose\.yaml: .* at line (\d+)/.exec(whole) ?? []
     const message = whole
       .replace(/^(yaml: )?compose\.yaml(:\d+)?: | at line \d+, column \d+:[^]*/g, '')

@@ -1,6 +1,6 @@
 /** The repository that a stack follows: which commit runs, and which previews exist. */
 import { shortCommit, type FollowedBranch, type StackGit } from '../../../../src/shared/api-types/git.ts'
-import { api } from '../../api.ts'
+import { api, ApiError } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import * as ui from '../../ui/index.ts'
@@ -57,7 +57,7 @@ export function Repository({ stack }: { readonly stack: string }) {
   const live = useLive('GET /stacks/{name}/git', { params: { name: stack }, on: ['service'], everyMs: 3_000 })
   const [action] = useParam('action')
   const [target] = useParam('target')
-  const isMissing = live.error?.message.includes('follows no repository') === true
+  const isMissing = live.error instanceof ApiError && live.error.status === 404
   const git = isMissing ? undefined : live.data
   return (
     <>

@@ -2,6 +2,7 @@
 import type { BackupOutcome } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { SwarmVolume, VolumeReplication } from '../../../../src/shared/api-types/volumes.ts'
+import { describesUsableBackup } from '../../../../src/shared/causes/foreign-texts.ts'
 import { toTone, type Description } from '../../ui/describe.ts'
 import { formatAgo, formatCount, formatList, formatSentence, formatSpan } from '../../ui/format.ts'
 
@@ -60,7 +61,7 @@ export function formatBackupResult(
 export function formatRisk(volume: SwarmVolume): string {
   const copies = currentCopiesOf(volume)
   const loss = `If ${volume.Node} is lost,`
-  const hasBackup = /^(?!damaged|test-failed|incomplete).*\d[mhd] ago$/.test(volume.Backup)
+  const hasBackup = volume.HasBackup ?? describesUsableBackup(volume.Backup)
   const backup = hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'
   const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
   if (copies.length > 0) return `${loss} a current copy remains on ${formatList(copies)}. ${backup}`

@@ -95,7 +95,7 @@ export async function findRefusal(
     return undefined
   } catch (error) {
     if (!(error instanceof EssaimError) || error.class === 'unavailable') throw error
-    return error.message.replace('Error response from daemon: ', '')
+    return String(error.facts['reason'] ?? error.message)
   }
 }
 

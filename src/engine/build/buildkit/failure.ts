@@ -28,6 +28,13 @@ export class CallFailure extends Error {
   }
 }
 
+/** The client has cancelled the build. */
+export class CallCancelled extends CallFailure {
+  constructor(message: string) {
+    super({ code: status.UNKNOWN, message, details: [] })
+  }
+}
+
 /**
  * Number of Dockerfile lines sent before and after the faulty line. The status is sent in a header, which must be
  * small.

@@ -19,9 +19,10 @@ import {
   type UpdateBuildHistoryRequest,
 } from '../../../../proto/gen/buildkit.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../../../shared/base/durable-file.ts'
-import { failedPrecondition, messageOf, notFound, notImplemented } from '../../../shared/base/errors.ts'
+import { failedPrecondition, messageOf, notFound, notImplemented, hasClass } from '../../../shared/base/errors.ts'
 import { withoutCredentials } from '../../../shared/base/urls.ts'
 import { streamed, unary, type BuildkitParts } from './calls.ts'
+import { CallCancelled } from './failure.ts'
 import type { FrontendAttributes } from './request.ts'
 import type { Trace } from './trace.ts'
 
@@ -64,7 +65,8 @@ export class BuildHistory {
       return exporterResponse
     } catch (error) {
       const message = withoutCredentials(messageOf(error))
-      const code = message.endsWith('context canceled') ? status.CANCELLED : status.UNKNOWN
+      const isCancelled = error instanceof CallCancelled || hasClass(error, 'canceled')
+      const code = isCancelled ? status.CANCELLED : status.UNKNOWN
       this.#complete({ ...started, error: { code, message } }, trace)
       throw error
     }

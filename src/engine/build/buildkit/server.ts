@@ -35,7 +35,7 @@ import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
 import { ClientFiles, contextOf, fetchCredentials, readSecret, sshAgentOf } from './client-files.ts'
 import { ClientObjects } from './client-objects.ts'
-import { CallFailure, failure } from './failure.ts'
+import { CallFailure, failure, CallCancelled } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
 import { BuildHistory } from './history.ts'
 import { askedBuild, cacheSources, toExport, type AskedBuild, type FrontendAttributes } from './request.ts'
@@ -216,7 +216,7 @@ export class BuildkitServer {
       await trace.finish()
       return id
     } catch (error) {
-      if (signal.aborted) throw failure(await trace.fail(canceled('build-cancelled', 'context canceled')))
+      if (signal.aborted) throw new CallCancelled(await trace.fail(canceled('build-cancelled', 'context canceled')))
       const line =
         error instanceof EssaimError && typeof error.facts['line'] === 'number'
           ? error.facts['line']

@@ -10,6 +10,7 @@ import { NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { HEARTBEAT_FAILURE } from '../../../shared/causes/nodes.ts'
 import { volumeKeys, type ReadView, type Store } from '../../store/index.ts'
 import type { Channel } from '../channel.ts'
 import type { ProgrammedTracker } from '../contract.ts'
@@ -281,7 +282,7 @@ export class LeaderHub implements ProgrammedTracker {
       this.#writes.addNode(nodeId, { state: NodeState.UNKNOWN, message: 'heartbeat missed' })
     }
     for (const nodeId of down) {
-      this.#writes.addNode(nodeId, { state: NodeState.DOWN, message: 'heartbeat failure' })
+      this.#writes.addNode(nodeId, { state: NodeState.DOWN, message: HEARTBEAT_FAILURE })
       this.#components.logger.warn({ nodeId }, 'node is down')
     }
     if (down.length > 0) this.#sessionsChanged()

@@ -1,6 +1,7 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { NodeDescription, type NodeState, type TaskStatus } from '../../../../proto/gen/objects.ts'
+import { toStorableDescription } from '../../causes.ts'
 import type { WriteView } from '../../store/contract.ts'
 
 export interface NodeWrite {
@@ -53,7 +54,7 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite): vo
     status.message === node.status.message &&
     status.address === node.status.address &&
     status.restartGraceMs === node.status.restartGraceMs
-  const description = write.description ?? node.description
+  const description = write.description ? toStorableDescription(view, write.description) : node.description
   if (sameStatus && sameDescription(description, node.description)) return
   view.update('node', { ...node, status, description })
 }

@@ -2,6 +2,8 @@
 import { ReleaseOrigin, type Release, type ReleaseContent } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type * as Json from '../../../shared/api-types/releases.ts'
+import { toCauseJson } from '../../../shared/causes/json.ts'
+import { findReleaseCause, formatPublicCause, toPublicCause } from '../../../shared/causes/releases.ts'
 import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -38,7 +40,7 @@ export const toSummary = ({ stack, number, origin, state }: Release): Json.Newes
 
 /** @param showsValues false for a user who may only view the stack */
 export function toReleaseJson(view: ReadView, release: Release, showsValues: boolean): Json.Release {
-  const { origin, commit, endedAtMs, error, failedTaskId, lastLines } = release
+  const { origin, commit, endedAtMs, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
   return {
@@ -48,7 +50,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(commit !== '' && { Commit: commit }),
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
-    ...(error !== '' && { Error: error }),
+    ...toFailureJson(release, showsValues),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
     ...(lastLines && { LastLines: lastLines.split('\n') }),
     ...(lostImages.length > 0 && { LostImages: lostImages }),
@@ -64,6 +66,13 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
       }
     }),
   }
+}
+
+function toFailureJson(release: Release, showsQuotes: boolean): Pick<Json.Release, 'Error' | 'Cause'> {
+  const cause = findReleaseCause(release)
+  if (cause === undefined) return release.error === '' ? {} : { Error: release.error }
+  if (showsQuotes) return { Error: release.error, Cause: toCauseJson(cause) }
+  return { Error: formatPublicCause(cause), Cause: toCauseJson(toPublicCause(cause)) }
 }
 
 function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseChange {

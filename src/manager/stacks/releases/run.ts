@@ -132,8 +132,8 @@ export class Run {
 
   /** Adds a sentence for the user. Viewers read it too. */
   note(text: string): void {
-    const { notes } = this.#release
-    if (notes.length < MAX_NOTES && !notes.includes(text)) this.change({ notes: [...notes, text] })
+    const notes = [...new Set([...this.#release.notes, text])].slice(0, MAX_NOTES)
+    if (notes.length > this.#release.notes.length) this.change({ notes })
   }
 
   /** Writes the release if it has changed. */

@@ -107,7 +107,11 @@ export function dropService(writer: Writer, { id }: Service): void {
 export function restoreService(writer: Writer, entry: ReleaseService, earlier: ServiceSpec): Service {
   const { view, nowMs } = writer
   const current = findService(view, writer.stack, entry.name)
-  const change = { cause: `rolled back, because release ${writer.number} did not succeed`, atMs: nowMs }
+  const change = {
+    cause: `rolled back, because release ${writer.number} did not succeed`,
+    isRollback: true,
+    atMs: nowMs,
+  }
   const user = findDeployer(view, writer.deployerId)
   const spec = user ? keepOffManagers(inStack(view, user, writer.stack), earlier) : earlier
   validateServiceSpec(spec)

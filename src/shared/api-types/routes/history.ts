@@ -43,6 +43,8 @@ export const HistoryEvent = z.object({
   Level: z.enum(HISTORY_LEVELS),
   /** One sentence, without a full stop: "anna updated shop_web to version 4". */
   Text: TEXT,
+  /** The task's own error, which may quote its spec. Only deployers and admins get it, also at the end of `Text`. */
+  Quote: z.optional(TEXT),
   Service: z.optional(TEXT),
   Stack: z.optional(TEXT),
   Volume: z.optional(TEXT),
@@ -53,6 +55,8 @@ export const HistoryEvent = z.object({
   /** The task's id. */
   Task: z.optional(TEXT),
   Changes: z.optional(z.array(FieldChange)),
+  /** The service was removed. */
+  Removed: z.optional(FLAG),
   /** The last lines that a failed task has written. */
   Logs: z.optional(TEXTS),
 })

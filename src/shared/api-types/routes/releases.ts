@@ -1,5 +1,6 @@
 /** Stacks and their releases. See docs/design/releases.md. */
 import * as z from 'zod/mini'
+import { Cause } from './causes.ts'
 import { FLAG, INTEGER, JSON_OBJECT, TEXT, TEXT_MAP, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 /** The inputs of all builds of a release are one entry of the Raft log. */
@@ -262,6 +263,8 @@ export const Release = z.object({
   State: ReleaseState,
   /** Why it has failed, in one sentence. */
   Error: z.optional(TEXT),
+  /** The same for programs. */
+  Cause: z.optional(Cause),
   /** The task that made it fail. Its log has the details. */
   FailedTask: z.optional(TEXT),
   /** The end of that log. It is kept here, because going back may remove the task. */

@@ -59,6 +59,10 @@ export const Problem = z.object({
   Stack: TEXT,
   /** One sentence: what is wrong, and why. */
   Message: TEXT,
+  /** The part of `Message` that says why, if it has one. */
+  Reason: z.optional(TEXT),
+  /** For a problem that a task or a release shows: the code of its cause. */
+  CauseCode: z.optional(TEXT),
   /** One sentence: what to do. Commands are in double quotes. */
   Advice: TEXT,
   /** The names of the services that lack tasks because of this problem. */

@@ -53,6 +53,8 @@ export const SwarmVolume = z.object({
   Status: TEXT,
   /** The state of its backups. '' without backups. */
   Backup: TEXT,
+  /** There is a backup, and nothing is known to be wrong with it. */
+  HasBackup: z.optional(FLAG),
   /** A drain or a constraint requires it on another node. */
   MustMove: FLAG,
   /** Why it stays, although it must move. '' otherwise. */

@@ -34,7 +34,7 @@ const OFFER = z.object({
 export type SnapshotOffer = MessageOf<typeof OFFER>
 
 /** `error` is '' if the snapshot is on the copy's disk. */
-export const RECEIPT = z.object({ error: z.string() })
+export const RECEIPT = z.object({ error: z.string(), code: z.optional(z.string()) })
 export type Receipt = MessageOf<typeof RECEIPT>
 
 export const REPLICATION_CALLS = {
