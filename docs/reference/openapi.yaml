@@ -4305,6 +4305,12 @@ components:
           type: array
           items:
             type: string
+        URLs:
+          description: Where visitors reach the stack, at most 10. Only for its newest release, if that is complete, and not for
+            viewers.
+          type: array
+          items:
+            type: string
         Notes:
           type: array
           items:

@@ -225,3 +225,26 @@ test('a stack of the stock client has a history and a rollback', async () => {
     '[WORD=one]\n[WORD=one]',
   )
 })
+
+test('a viewer reads why a command cannot be run, but not the command', async () => {
+  const broken = spec('client', '', { UpdateConfig: { FailureAction: 'pause' } }, { Command: ['mysql -pSESAME'] })
+  const failed = await release('ci', { ...shop(), Services: [{ Spec: broken }] })
+  assert.partialDeepStrictEqual(failed.Cause, { Facts: { task: { cause: { code: 'cannot-run-command' } } } })
+  for (const command of [
+    `essaim stack history shop ${failed.Number}`,
+    'docker service ps --no-trunc shop_client',
+    'docker events --since 10m --until 0s --filter type=task',
+    'essaim history',
+    'essaim status',
+  ]) {
+    const readAs = async (user: string) => (await users.try(user, command)).stdout.replaceAll(/\s+/g, ' ')
+    await eventually(command, async () => (await readAs('ci')).includes('SESAME'))
+    const shown = await readAs('eye')
+    assert.match(shown, /its command cannot be run/, command)
+    assert.doesNotMatch(shown, /SESAME/, command)
+  }
+  assert.doesNotMatch(await users.run('eye', 'docker service inspect shop_client'), /SESAME/)
+
+  const refused = await users.try('eye', 'essaim stack rollback --format json shop')
+  assert.match(refused.stdout, /^\{"Error":\{"Code":"not-granted"/)
+})

@@ -63,6 +63,7 @@ test('an admin deploys the project unchanged, and its migration runs once', asyn
     output,
     /Build shop_web: done[^]*Run shop_migrate: done[^]*Deploy shop_web: done[^]*Release 1 of shop is complete/,
   )
+  assert.equal(output.split('\n').at(-1), `http://${w1.address}`)
   await assertVersionEverywhere('v0')
   assert.equal(await sql('SELECT count(*) FROM migrations'), '1')
 })
@@ -73,6 +74,8 @@ test('when a deployer deploys the same project, no task is replaced', async () =
   await project.run('dev', 'essaim stack deploy shop')
   assert.deepEqual(await tasks(), first)
   assert.equal(await project.run('dev', 'essaim stack diff --exit-code shop'), 'Nothing would change.')
+  const result: unknown = JSON.parse(await project.run('dev', 'essaim stack diff --format json shop'))
+  assert.partialDeepStrictEqual(result, { Plan: { Changes: [] } })
 })
 
 test('good releases lose no request, and leave the database alone', async () => {
@@ -125,8 +128,12 @@ test('a release whose requests hang goes back as a whole', async () => {
   using _bug = project.edit('app/page.sh', () => 'exec sleep 600')
   {
     using _load = startLoad(cluster, [page()], 5)
-    const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+    const { status, stdout, stderr } = await project.try('dev', 'essaim stack deploy --format json shop')
     assert.equal(status, 1)
+    assert.partialDeepStrictEqual(JSON.parse(stdout), {
+      Error: { Code: 'no-answers' },
+      Release: { State: 'failed', Cause: { Facts: { service: 'shop_web' } } },
+    })
     assert.match(stderr, /has failed: the new tasks of shop_web left \d+ of \d+ requests without an answer/)
   }
   await assertVersionEverywhere(current)

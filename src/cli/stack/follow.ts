@@ -7,6 +7,7 @@ import { EssaimError, messageOf } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { formatChanges, formatStep, toLines } from '../output/releases.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
+import { addToResult } from './json-result.ts'
 
 const POLL_MS = 200
 /** Long enough for the election of a leader, and for the restart of a manager. */
@@ -129,6 +130,7 @@ export const hasBuildFailed = ({ Steps }: Release): boolean =>
 /** Shows a release that has started and, unless told otherwise, waits for it. Returns the exit status. */
 export async function showRelease(cli: Cli, started: Release, options: OptionValues): Promise<number> {
   const quiet = options['quiet'] === true
+  addToResult(cli, { Release: started })
   const goal = started.RollbackTo === undefined ? '' : `: back to release ${started.RollbackTo}`
   if (!quiet)
     cli.stdout.write(`Release ${started.Number} of ${started.Stack}${goal}\n${formatChanges(started.Changes)}`)
@@ -141,12 +143,14 @@ export async function showRelease(cli: Cli, started: Release, options: OptionVal
 
 async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
   const isComplete = ended.State === 'complete'
+  addToResult(cli, { Release: ended })
+  if (!isComplete) addToResult(cli, { Error: { Code: ended.Cause?.Code ?? 'other', Message: describeEnd(ended) } })
   const output = isComplete ? cli.stdout : cli.stderr
   // The progress has shown the log of the build.
   if (!isComplete && (quiet || !hasBuildFailed(ended))) output.write(await formatLastLines(cli, ended))
   const reverted = listReverted(ended)
   const back = reverted.length === 0 ? [] : [`these services have gone back by themselves: ${reverted.join(', ')}`]
-  output.write(toLines([describeEnd(ended), ...back, ...ended.Notes]))
+  output.write(toLines([describeEnd(ended), ...back, ...ended.Notes, ...(ended.URLs ?? [])]))
   return isComplete ? 0 : 1
 }
 

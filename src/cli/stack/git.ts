@@ -18,6 +18,7 @@ import { registryAuthOf } from '../registry-auth.ts'
 import { announceWait } from '../waiting.ts'
 import { currentFolder } from './folder.ts'
 import { isRefusal, showRelease } from './follow.ts'
+import { addToResult } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 export const GIT_OPTIONS: readonly OptionSpec[] = [
@@ -146,15 +147,17 @@ async function awaitCommit(cli: Cli, stack: string): Promise<StackGit> {
 }
 
 async function showOutcome(cli: Cli, git: StackGit, stack: string, options: OptionValues): Promise<number> {
-  const { Commit = '', Subject = '', State, Error, Release: number, URL, Warnings = [] } = findBranch(git, stack) ?? {}
+  const { Commit = '', Subject = '', State, Error, Release: number, Warnings = [] } = findBranch(git, stack) ?? {}
   if (git.Error !== undefined) {
     const next = `The cluster keeps trying. To try now, run "essaim stack update --redeploy ${stack}".`
+    addToResult(cli, { Error: { Code: 'git-unreachable', Message: git.Error } })
     cli.stderr.write(toLines([`Cannot read ${git.URL}: ${git.Error}`, next]))
     return 1
   }
   cli.stderr.write(toLines(Warnings))
   if (State === 'refused') {
     const next = `Push a fix, or try again with "essaim stack update --redeploy ${stack}".`
+    addToResult(cli, { Error: { Code: 'commit-refused', Message: Error ?? '' } })
     cli.stderr.write(toLines([`Commit ${shortCommit(Commit)} cannot be deployed:`, ...(Error ?? '').split('\n'), next]))
     return 1
   }
@@ -163,9 +166,7 @@ async function showOutcome(cli: Cli, git: StackGit, stack: string, options: Opti
   const release = await cli
     .client()
     .call('GET /stacks/{name}/releases/{number}', { params: { name: stack, number: number ?? 0 } })
-  const status = await showRelease(cli, release, options)
-  if (status === 0 && URL !== undefined) cli.stdout.write(toLines([URL]))
-  return status
+  return showRelease(cli, release, options)
 }
 
 function formatSettings(git: StackGit): string {

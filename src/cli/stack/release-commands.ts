@@ -10,6 +10,7 @@ import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines 
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
+import { withJsonResult, addToResult } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
@@ -136,7 +137,13 @@ const history: CommandSpec = {
   },
 }
 
-export const RELEASE_COMMANDS = [cancel, deploy, diff, history, rollback]
+export const RELEASE_COMMANDS = [
+  cancel,
+  withJsonResult(deploy),
+  withJsonResult(diff),
+  history,
+  withJsonResult(rollback),
+]
 
 function parseNumber(text: string): number {
   if (/^[1-9]\d{0,8}$/.test(text)) return Number(text)
@@ -164,6 +171,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
   const plan = await cli
     .client()
     .call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
+  addToResult(cli, { Plan: plan })
   cli.stderr.write(toLines(plan.Warnings))
   return plan
 }
@@ -193,6 +201,7 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...answers, ...consent })
   if (plan.Changes.length === 0 && !isInProgress(started)) {
+    addToResult(cli, { Release: started })
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
   }

@@ -44,10 +44,9 @@ export function judgeReversePath(value: string | undefined): Judgement {
 /** @param answer output of `timedatectl show --property NTPSynchronized --value` */
 export function judgeClock(answer: string | undefined): Judgement {
   if (answer === 'yes') return fit('synchronised')
-  return limited(
-    answer === 'no' ? 'not synchronised' : 'cannot be determined',
-    'apt-get install systemd-timesyncd, or chrony: with a wrong clock, certificates are refused',
-  )
+  const detail = answer === 'no' ? 'not synchronised' : 'cannot be determined'
+  const remedy = 'apt-get install systemd-timesyncd, or chrony: with a wrong clock, certificates are refused'
+  return { ...limited(detail, remedy), lacksPackage: true }
 }
 
 const bytes = (text: string | undefined, key: string): number =>

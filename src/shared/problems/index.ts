@@ -17,7 +17,7 @@ import { findKeyProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
-import { findReleaseProblems } from './releases.ts'
+import { findReleaseProblems, withRecentRelease } from './releases.ts'
 import { findServiceProblem } from './services.ts'
 import { findVolumeProblems } from './volumes.ts'
 
@@ -53,7 +53,8 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   ]
   // A broken preview is normal, and must wake nobody.
   const previews = new Set(repositories.flatMap((repository) => repository.previews))
-  return foldEffects(findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))).sort(
+  const reported = findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))
+  return foldEffects(reported.map((finding) => withRecentRelease(facts, finding))).sort(
     (a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1),
   )
 }

@@ -43,3 +43,33 @@ function toConflicts({ services }: RouteConflict): readonly ProblemFinding[] {
     }),
   )
 }
+
+/** A leak of memory or a rare page can take this long to show. */
+const SUSPECT_FOR_MS = 30 * 60_000
+/** The problems that a new version can cause. */
+const SUSPECT_KINDS: readonly string[] = [
+  'crash-loop',
+  'out-of-memory',
+  'replicas-missing',
+  'job-failed',
+  'route-errors',
+]
+/** An earlier version would fail in the same way. */
+const MACHINE_CAUSES: readonly string[] = ['node-down', 'disk-full', 'volume-unavailable']
+
+/** If the finding's stack has had a release shortly before, adds that release and the way back to the advice. */
+export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
+  if (!SUSPECT_KINDS.includes(finding.kind) || MACHINE_CAUSES.includes(finding.causeCode ?? '')) return finding
+  const release = releases.find(({ stack }) => stack === finding.subject?.stack)
+  if (release?.state !== ReleaseState.COMPLETE) return finding
+  const { stack, number, user, origin, meta, createdAtMs, endedAtMs } = release
+  if (number === 1 || origin === ReleaseOrigin.ROLLBACK) return finding
+
+  const afterStartMs = (finding.sinceMs || nowMs) - (meta?.createdAtMs ?? 0)
+  if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + SUSPECT_FOR_MS) return finding
+  const name = `Release ${number}${user && ` by ${user}`}`
+  return {
+    ...finding,
+    advice: `${finding.advice}. ${name} came shortly before; "essaim stack rollback ${stack}" takes it back`,
+  }
+}

@@ -1,5 +1,5 @@
 /** Converts stored releases to the Engine API's JSON. Pure. */
-import { ReleaseOrigin, type Release, type ReleaseContent } from '../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, type Release, type ReleaseContent, ReleaseState } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type * as Json from '../../../shared/api-types/releases.ts'
 import { toCauseJson } from '../../../shared/causes/json.ts'
@@ -8,8 +8,9 @@ import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeProgress } from './progress.ts'
-import { contentOf } from './records.ts'
+import { contentOf, listReleases } from './records.ts'
 import { PUBLIC_FIELD } from './specs.ts'
+import { listUrls } from './urls.ts'
 
 // In the order of the stored numbers.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
@@ -43,6 +44,8 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const { origin, commit, endedAtMs, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
+  const isLive = release.state === ReleaseState.COMPLETE && listReleases(view, release.stack)[0]?.id === release.id
+  const URLs = isLive && showsValues ? listUrls(view, release.stack) : []
   return {
     ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
@@ -54,6 +57,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
     ...(lastLines && { LastLines: lastLines.split('\n') }),
     ...(lostImages.length > 0 && { LostImages: lostImages }),
+    ...(URLs.length > 0 && { URLs }),
     Notes: release.notes,
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {

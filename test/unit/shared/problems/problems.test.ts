@@ -9,6 +9,8 @@ import {
   NodeState,
   Service,
   StoredUser,
+  Release,
+  ReleaseState,
 } from '../../../../proto/gen/objects.ts'
 import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../../proto/gen/objects.ts'
 import { BackupSettings, CertificateState, type Maintenance } from '../../../../proto/gen/objects.ts'
@@ -41,6 +43,7 @@ interface Scene {
   readonly tasks?: readonly TaskSketch[]
   readonly networks?: readonly DeepPartial<Network>[]
   readonly volumes?: readonly DeepPartial<Volume>[]
+  readonly release?: DeepPartial<Release>
   readonly maintenance?: DeepPartial<Maintenance>
   readonly request?: DeepPartial<ProblemsRequest>
   /** Time since the last task was created. */
@@ -81,6 +84,7 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
       view.create('node', Node.fromPartial({ ...ready, ...changes }))
     }
     for (const each of services) view.create('service', each)
+    if (scene.release) view.create('release', Release.fromPartial({ id: 'web/2', stack: 'web', ...scene.release }))
     for (const each of scene.networks ?? [])
       view.create(
         'network',
@@ -406,4 +410,30 @@ test('a failed backup of a volume is blamed on the target only if the state cann
   }
   assert.deepEqual(causes('ok'), ['node/w1'])
   assert.deepEqual(causes('failed'), ['node/w1', 'backup/cluster'])
+})
+
+test('a problem soon after a release names that release and the rollback', async () => {
+  const release = { number: 2, user: 'anna', state: ReleaseState.COMPLETE }
+  const advise = async (scene: Scene): Promise<string> => {
+    const [problem] = await findProblems({ request: { reports: [{ nodeId: 'm1', routes: [route(9)] }] }, ...scene })
+    return (problem ?? assert.fail()).advice
+  }
+  const named = /Release 2 by anna came shortly before; "essaim stack rollback web"/
+  assert.match(await advise({ release }), named)
+  assert.match(await advise({ release, tasks: [failed, failed, failed, starting] }), named)
+  assert.doesNotMatch(await advise({ release, laterMs: 3_600_000 }), /rollback web" takes/)
+  assert.doesNotMatch(await advise({ release: { ...release, number: 1 } }), /rollback web" takes/)
+})
+
+test('only deployers and admins read the error of a task that quotes its command', async () => {
+  const error = 'starting container failed: exec: "mysql -pSECRET": executable file not found in $PATH'
+  const [problem = assert.fail()] = await findProblems({ tasks: [{ ...failed, error }] })
+  const showTo = (role: string): string => {
+    const user = StoredUser.fromPartial({ spec: { role, grants: { Stacks: { values: ['web'] } } } })
+    return formatMessage(toVisibleProblem(user, problem) ?? assert.fail())
+  }
+  const inAlerts = formatMessage(problem)
+  assert.equal(inAlerts, 'Service web runs 0 of 1 task: its command cannot be run (on w1).')
+  assert.equal(showTo('viewer'), inAlerts)
+  for (const role of ['deployer', 'admin']) assert.match(showTo(role), /-pSECRET/)
 })

@@ -1,0 +1,32 @@
+/** Finds the addresses at which visitors reach a stack. Pure. */
+import { hostsOf, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import { httpServices } from '../../http-services.ts'
+import type { ReadView } from '../../store/index.ts'
+
+/** "essaim http ls" shows the others. */
+const MAX_URLS = 10
+
+/** Returns a URL for each host of the stack's routes: with HTTPS if it has a certificate, and with its shortest path. */
+export function listUrls(view: ReadView, stack: string): readonly string[] {
+  const http = view.cluster()?.http
+  if (http?.enabled !== true) return []
+  const routers = sourcesOfServices(httpServices(view))
+    .filter((source) => source.stack === stack)
+    .flatMap(({ declarations }) => declarations.routers)
+  const entrances = routers.flatMap(({ terms, certificates, schemes }) => {
+    const isSecure = certificates.length > 0 || !schemes.includes('http')
+    return terms.flatMap((term) => {
+      const path = term.find(({ subject, test, negated }) => subject === 'path' && test === 'prefix' && !negated)
+      return hostsOf([term]).map((host) => ({ host, path: path?.value ?? '', isSecure }))
+    })
+  })
+  return [...Map.groupBy(entrances, ({ host }) => host)].slice(0, MAX_URLS).map(([host, own]) => {
+    const [path = ''] = own.map((each) => each.path).sort((a, b) => a.length - b.length)
+    const origin = own.some(({ isSecure }) => isSecure)
+      ? `https://${host}${formatPort(http.httpsPort, 443)}`
+      : `http://${host}${formatPort(http.httpPort, 80)}`
+    return origin + path
+  })
+}
+
+const formatPort = (port: number, usual: number): string => (port === usual ? '' : `:${port}`)
