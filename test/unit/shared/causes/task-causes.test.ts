@@ -62,7 +62,7 @@ for (const featureLevel of [CAUSES_LEVEL - 1, CAUSES_LEVEL])
   test(`a failed release has the same sentence at feature level ${featureLevel}, which decides whether causes are stored`, async () => {
     const scene = await ReleaseScene.start()
     // An open upgrade keeps the leader from raising the level.
-    const maintenance = Maintenance.create({ kind: 'upgrade' })
+    const maintenance = Maintenance.create({ state: 'trial', upgrade: {} })
     await scene.write((view) =>
       view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel, maintenance }),
     )
