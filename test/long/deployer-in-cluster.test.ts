@@ -84,9 +84,9 @@ test('an alert about a failed task has no password and no control character', as
     ${CREATE} --name escape --entrypoint "$(printf '/\033]0;title\007')" demo:1`)
   const posted = await eventually('both alerts', async () => {
     const text = logs.map((file) => readFileSync(file, 'utf8')).join('')
-    return text.includes('failed to mount') && text.includes(']0;title') && text
+    return text.includes('Service share') && text.includes('its command cannot be run') && text
   })
-  assert.doesNotMatch(posted, /hunter22|u001b|u0007/)
+  assert.doesNotMatch(posted, /hunter22|nosuchfs|0;title|u001b|u0007/)
 })
 
 test('a list of 70 MB passes through a manager that is not the leader', async () => {

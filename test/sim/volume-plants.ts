@@ -20,7 +20,7 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   ],
   /** The scheduler assigns a second server to a database on a file server. */
   'second-remote-server': [
-    { file: 'src/manager/volumes/binding.ts', find: ' ?? findRemoteServer(view, task)', put: '' },
+    { file: 'src/manager/volumes/binding.ts', find: 'findRemoteServer(view, task)', put: 'undefined' },
   ],
   /** With start-first, a server that only its node has recognised waits for the old task, and that one for it. */
   'start-first-deadlock': [

@@ -100,7 +100,7 @@ export function toVisibleEvent(user: StoredUser, event: EngineEvent): EngineEven
     if (Type === 'node') return event
     const isHidden = (Type === 'secret' || Type === 'config') && !mayDeploy(user, event[EVENT_STACK] ?? '')
     if (isHidden || !maySee(user, event[EVENT_STACK] ?? '')) return undefined
-    return mayDeploy(user, event[EVENT_STACK] ?? '') ? event : withPublicError(event)
+    return Type === 'task' && !mayDeploy(user, event[EVENT_STACK] ?? '') ? withPublicError(event) : event
   }
   const { Attributes: all } = Actor
   // Of a node's own events, only those of tasks have a stack.

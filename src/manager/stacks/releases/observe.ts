@@ -53,30 +53,41 @@ export interface TaskCensus {
   readonly slots: readonly (readonly Task[])[]
 }
 
+/** Counts the tasks of a service by their spec and state. */
 export function observe(view: ReadView, service: Service): TaskCensus {
-  const isGlobal = effectiveMode(service)?.$case.startsWith('global') === true
-  const counts = ({ desiredState, nodeId }: Task): boolean =>
-    desiredState !== TaskState.REMOVE && (!isGlobal || getsGlobalTask(service, view.get('node', nodeId)))
-  const tasks = [...view.tasks({ serviceId: service.id })].filter(counts)
+  const tasks = listCountedTasks(view, service)
   const isCurrent = createCurrentCheck(view, service)
-  const isThere = (task: Task): boolean => task.nodeId === '' || !isLost(view.get('node', task.nodeId))
-  const slots = [...Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId).values()]
-  for (const slot of slots) slot.sort(newestFirst)
+  const bySlot = Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId)
+  const slots = [...bySlot.values()].map((slot) => slot.toSorted(newestFirst))
+
+  const hasLostNode = (task: Task): boolean => task.nodeId !== '' && isLost(view.get('node', task.nodeId))
+  const isActiveIn = (task: Task, state: TaskState): boolean =>
+    stateOf(task) === state && isWanted(task) && !hasLostNode(task)
+  const isReady = (task: Task): boolean => hasDoneItsWork(task) || isActiveIn(task, TaskState.RUNNING)
+  const hasStarted = (task: Task): boolean => isReady(task) || isActiveIn(task, TaskState.STARTING)
+  const isOutdated = (task: Task): boolean =>
+    !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task) && !hasLostNode(task)
+  const countSlots = (matches: (task: Task) => boolean): number => slots.filter((slot) => slot.some(matches)).length
+
   const isJob = service.jobStatus !== undefined
-  const count = (states: readonly number[]): number =>
-    slots.filter((slot) =>
-      slot.some((task) => hasDoneItsWork(task) || (states.includes(stateOf(task)) && isWanted(task) && isThere(task))),
-    ).length
-  const isOld = (task: Task): boolean => !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task)
   return {
     service,
     wanted: countWanted(view, service),
-    ready: count(isJob ? [] : [TaskState.RUNNING]),
-    started: count([TaskState.STARTING, TaskState.RUNNING]),
-    completed: count([]),
-    outdated: isJob ? 0 : tasks.filter((task) => isOld(task) && isThere(task)).length,
+    ready: countSlots(isJob ? hasDoneItsWork : isReady),
+    started: countSlots(hasStarted),
+    completed: countSlots(hasDoneItsWork),
+    outdated: isJob ? 0 : tasks.filter(isOutdated).length,
     slots,
   }
+}
+
+/** Leaves out the slots that are being removed, and the nodes on which a global service is not updated. */
+function listCountedTasks(view: ReadView, service: Service): readonly Task[] {
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(
+    ({ desiredState }) => desiredState !== TaskState.REMOVE,
+  )
+  const isGlobal = effectiveMode(service)?.$case.startsWith('global') === true
+  return isGlobal ? tasks.filter(({ nodeId }) => getsGlobalTask(service, view.get('node', nodeId))) : tasks
 }
 
 /** Comparing specs is slow, and the tasks of one version and state on one node have the same answer. */
@@ -200,7 +211,12 @@ export function blameTask(service: Service, task: Task): ReleaseCause {
   return { code: isJob ? 'job-failed' : 'task-failed', ...facts, task: error }
 }
 
-/** Returns a task of the service that may have processes. One that waits for its restart delay has none. */
+/**
+ * Returns a task of the service that may have processes, on a node that is not down. One that waits for its restart delay
+ * has none.
+ *
+ * @param alsoLost also search the nodes that are down, which may only be cut off
+ */
 export function findLiveTask(view: ReadView, serviceId: string, alsoLost: boolean): Task | undefined {
   // A step without a service has this id, and so have the attachments of all containers.
   if (serviceId === '') return undefined

@@ -17,12 +17,14 @@ export const SERVER_START_MS = 45_000
 const listTasks = ({ view }: Run, { id }: Service): readonly Task[] => [...view.tasks({ serviceId: id })]
 
 function listNodes(run: Run): readonly Node[] {
-  const tasks = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? []).flatMap((s) => listTasks(run, s))
-  return [...new Set(tasks.filter(mayRun).map(({ nodeId }) => nodeId))].flatMap((id) => run.view.get('node', id) ?? [])
+  const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
+  const tasks = services.flatMap((service) => listTasks(run, service)).filter(mayRun)
+  const nodeIds = new Set(tasks.map(({ nodeId }) => nodeId))
+  return [...nodeIds].flatMap((id) => run.view.get('node', id) ?? [])
 }
 
 /** Returns true while a node of the stack is silent, and for a moment after one has gone down or returned. */
-export function isUnsteady(run: Run): boolean {
+export function isInOutage(run: Run): boolean {
   const { view, nowMs, memory } = run
   const isAbsent = ({ status }: Node): boolean => status?.state !== NodeState.READY
   const absent = [...view.list('node')].some(isAbsent) ? listNodes(run).filter(isAbsent) : []
@@ -30,9 +32,9 @@ export function isUnsteady(run: Run): boolean {
     .flatMap((node) => (isLost(node) ? node.id : []))
     .sort()
     .join()
-  if (!absent.every(isLost) || lostNodes !== memory.lostNodes) memory.unsteadyUntilMs = nowMs + AFTERMATH_MS
+  if (!absent.every(isLost) || lostNodes !== memory.lostNodes) memory.outageUntilMs = nowMs + AFTERMATH_MS
   memory.lostNodes = lostNodes
-  return nowMs < memory.unsteadyUntilMs
+  return nowMs < memory.outageUntilMs
 }
 
 /**
@@ -44,17 +46,17 @@ export function awaitsNodes(run: Run, seemsToFail: boolean): boolean {
   memory.failsSinceMs = seemsToFail ? (memory.failsSinceMs ?? nowMs) : undefined
   if (memory.failsSinceMs === undefined) return false
   const sinceMs = memory.failsSinceMs + HEARTBEAT_DELAY_MS
-  return isUnsteady(run) || listNodes(run).some((node) => !isLost(node) && nowMs - context.silenceMs(node.id) < sinceMs)
+  return isInOutage(run) || listNodes(run).some((node) => !isLost(node) && nowMs - context.silenceMs(node.id) < sinceMs)
 }
 
 /**
  * Returns the services that the step may need, and that have lost a node during the release: databases, those of
  * `depends_on`, and any other that has no task left.
  */
-export function listHitServices(run: Run, { name }: ReleaseStep): readonly Service[] {
+export function listLostDependencies(run: Run, { name }: ReleaseStep): readonly Service[] {
   const { view, content, release } = run
   const { dependsOn } = run.entryOf(name)
-  const isHit = (task: Task): boolean => {
+  const hasLostNode = (task: Task): boolean => {
     const isRecent = (task.meta?.updatedAtMs ?? 0) >= (release.meta?.createdAtMs ?? 0)
     // A task with a volume is not replaced, so its node's loss does not change it.
     if (mayRun(task)) return (isRecent || isWanted(task)) && isLost(view.get('node', task.nodeId))
@@ -62,19 +64,20 @@ export function listHitServices(run: Run, { name }: ReleaseStep): readonly Servi
   }
   return content.services.flatMap((other) => {
     const service = other.name === name ? undefined : run.serviceOf(other.name)
-    if (service === undefined || service.jobStatus !== undefined || !listTasks(run, service).some(isHit)) return []
+    if (service === undefined || service.jobStatus !== undefined || !listTasks(run, service).some(hasLostNode))
+      return []
     const isNeeded = other.wasDatabase || dependsOn.some((need) => need.service === other.name)
     return isNeeded || observe(view, service).ready === 0 ? service : []
   })
 }
 
 /** Returns true while a service that the step may need waits for a lost node, or for new tasks in its place. */
-export const lacksService = (run: Run, step: ReleaseStep): boolean =>
-  listHitServices(run, step).some((service) => !isSettled(observe(run.view, service)))
+export const lacksDependency = (run: Run, step: ReleaseStep): boolean =>
+  listLostDependencies(run, step).some((service) => !isSettled(observe(run.view, service)))
 
 /** Returns until when the crashes of the step's tasks do not count. Many programs end when they lose their database. */
 export function excusedUntilMs(run: Run, step: ReleaseStep): number {
   const { excusedUntilMs: byStep } = run.memory
-  if (lacksService(run, step)) byStep.set(step.name, run.nowMs + SERVER_START_MS)
+  if (lacksDependency(run, step)) byStep.set(step.name, run.nowMs + SERVER_START_MS)
   return byStep.get(step.name) ?? 0
 }

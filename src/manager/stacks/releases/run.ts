@@ -28,7 +28,7 @@ const MAX_ERROR_LENGTH = 1_000
 export class RunMemory {
   /** Since then, the new tasks seem to fail. */
   failsSinceMs: number | undefined
-  unsteadyUntilMs = 0
+  outageUntilMs = 0
   /** The ids of the stack's nodes that were down in the last round. */
   lostNodes = ''
   /** By the name of a step. */

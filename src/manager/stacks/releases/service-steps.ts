@@ -9,7 +9,7 @@ import { holdUntilStart } from './data-steps.ts'
 import { failureActionOf, isProven } from './judge.ts'
 import { judgeStart, judgeStep } from './judge.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
-import { lacksService } from './outages.ts'
+import { lacksDependency } from './outages.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from './records.ts'
@@ -75,7 +75,7 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
   if (cause !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return failed(cause, step.name)
 
   // The orchestrator has paused the update for a crash that a lost node excuses.
-  if (cause === undefined && isPaused(service) && !lacksService(run, step)) {
+  if (cause === undefined && isPaused(service) && !lacksDependency(run, step)) {
     run.view.update('service', updateStarted(service, run.nowMs))
     return WROTE
   }

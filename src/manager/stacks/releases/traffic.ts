@@ -9,7 +9,7 @@ import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
 import type { TaskCensus } from './observe.ts'
-import { isUnsteady, listHitServices } from './outages.ts'
+import { isInOutage, listLostDependencies } from './outages.ts'
 import type { Run } from './run.ts'
 import { type TaskReport, type LastingSymptom, TrafficMemory } from './traffic-memory.ts'
 import { listSymptoms, sumWaits } from './waits.ts'
@@ -35,7 +35,7 @@ export function judgeTraffic(run: Run, step: ReleaseStep, census: TaskCensus): R
   if (!isJudgedByTraffic(run, step, census.service)) return undefined
   const memory = memoryOf(run, step)
   const traffic = readTraffic(run, step, census)
-  if (isUnsteady(run)) {
+  if (isInOutage(run)) {
     ignoreOutage(run, step, traffic)
     return undefined
   }
@@ -143,7 +143,7 @@ function ranPreviousVersion(run: Run, { name }: ReleaseStep, taskId: string): bo
 /** Returns true if a service that the step needs has lost a node at any time during the release. */
 function hasLostDependency(run: Run, step: ReleaseStep): boolean {
   if (step.lostDependency === true || memoryOf(run, step).hasLostDependency) return true
-  if (listHitServices(run, step).length === 0) return false
+  if (listLostDependencies(run, step).length === 0) return false
   if (keepsCauses(run.view)) run.changeStep(step, { lostDependency: true })
   else memoryOf(run, step).hasLostDependency = true
   run.note(`the server errors of ${step.name} were not judged, because a service that it needs has lost its node`)

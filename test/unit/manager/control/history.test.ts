@@ -140,7 +140,8 @@ for (const [state, error, text] of [
     'task: non-zero exit (255): its node went down',
     'ended, because its machine lost power or was restarted',
   ],
-  [TaskState.REJECTED, 'No such image: \u001b[2J', 'could not start: No such image:  [2J'],
+  [TaskState.REJECTED, 'No such image: \u001b[2J', 'could not start: its image cannot be fetched'],
+  [TaskState.PENDING, 'no suitable node \u001b[2J', 'had to wait: no suitable node  [2J'],
   [TaskState.PENDING, 'no suitable node', 'had to wait: no suitable node'],
   [TaskState.COMPLETE, '', 'exited by itself, with status 0'],
 ] as const)

@@ -313,7 +313,10 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     { request: { reports: [0, 4].map((errors, index) => ({ nodeId: `m${index + 1}`, routes: [route(errors)] })) } },
     /^Route web\/site has answered 20% of/,
   ],
-  'an error with control characters': [{ tasks: [{ ...failed, error: 'a\x1b[2J\nb' }] }, /: a \[2J b \(on w1\)/],
+  'an error with control characters': [
+    { tasks: [{ ...failed, error: 'no suitable node \x1b[2J\nb' }] },
+    /node {2}\[2J b \(on w1\)/,
+  ],
 }
 
 for (const [name, [scene, pattern]] of Object.entries(TROUBLED))
