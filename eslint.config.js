@@ -160,7 +160,15 @@ export default tseslint.config(
   { ignores: ['proto/gen/**', 'dist/**', 'node_modules/**'] },
   {
     files: ['**/*.{ts,tsx}'],
-    plugins: { essaim: { rules: { 'import-direction': importDirection, 'one-assignment': oneAssignment, 'no-text-decisions': noTextDecisions } } },
+    plugins: {
+      essaim: {
+        rules: {
+          'import-direction': importDirection,
+          'one-assignment': oneAssignment,
+          'no-text-decisions': noTextDecisions,
+        },
+      },
+    },
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     linterOptions: { reportUnusedDisableDirectives: 'error' },

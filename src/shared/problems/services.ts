@@ -52,7 +52,8 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
     critical,
     subject: named,
     message: `${subject.isJob ? 'Job' : 'Service'} ${named.name} ${text}${reason && `: ${reason}`}${place}`,
-    reason,
+    // Alerts group problems by their reason, and unknown errors may have nothing in common.
+    ...(cause?.code !== 'other' && { reason }),
     quote,
     causeCode: cause?.code,
     ...(task && cause?.code === 'node-out-of-memory'

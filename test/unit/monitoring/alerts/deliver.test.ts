@@ -98,7 +98,9 @@ function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}` })
   const list = ProblemList.create({
     hasMajority: true,
-    problems: ids.map((id) => Problem.create({ id, message: `Service ${id} is down: No such image (on ${id})` })),
+    problems: ids.map((id) =>
+      Problem.create({ id, message: `Service ${id} is down: No such image (on ${id})`, reason: 'No such image' }),
+    ),
   })
   const peers = { managers: () => [], call: () => Promise.reject(new Error('there is one manager')) }
   const components = { clock, file, peers, logger: silentLogger, nodeId: 'm1', clusterId: 'c', delayMs: 4_000 }
