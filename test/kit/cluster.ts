@@ -10,6 +10,7 @@ import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync 
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { timedOut, Waiter } from './time-out.ts'
@@ -23,6 +24,8 @@ export const DOCKER = existsSync('/usr/local/bin/docker') ? '/usr/local/bin/dock
 export const DOCKER_20_10 = '/usr/bin/docker'
 
 const DAEMON_DEADLINE_MS = 120_000
+/** After this time, the daemons have saved their last counters (test/coverage/record.cjs). */
+const COVERAGE_SAVED_MS = 3_000
 
 /** Options for tests that use flags which Debian 12's client does not have. */
 export const NEEDS_NEW_DOCKER = { skip: DOCKER === 'docker' && '/usr/local/bin/docker is not there' }
@@ -321,6 +324,7 @@ export class TestCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#keepLogs()
+    if (process.env['ESSAIM_COVERAGE'] !== undefined) await delay(COVERAGE_SAVED_MS)
     await this.network.stop()
     rmSync(`/run/${this.network.options.name}`, { recursive: true, force: true })
     rmSync(this.#folder, { recursive: true, force: true })
