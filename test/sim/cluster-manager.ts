@@ -1,5 +1,6 @@
 /** A complete manager on a simulated machine, which can be killed, paused, disconnected and powered off. */
 import { generateKeyPairSync } from 'node:crypto'
+import type { Clock } from '../../src/shared/base/clock.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { unavailable, type EssaimError } from '../../src/shared/base/errors.ts'
@@ -41,6 +42,8 @@ export interface ManagerOverrides {
   readonly diskLatencyMs: (raftId: number) => number
   readonly clockRate: (name: string) => number
   readonly tuning: { readonly snapshotEntries: number; readonly keptEntries: number }
+  /** Returns the clock for Raft, given that of its machine. */
+  toRaftClock?(clock: Clock): Clock
   managerAt(address: string): SimManager | undefined
   onCommit(manager: SimManager): void
   onFatal(manager: SimManager, error: Error): void
@@ -106,7 +109,7 @@ export class SimManager {
           (this.driver = createLocalRaftNode(
             { self: member, start, keys: { current: KEY }, segmentBytes: 64 << 10, tuning },
             {
-              clock,
+              clock: this.#around.toRaftClock?.(clock) ?? clock,
               random: seededRandom(random.below(2 ** 31)),
               logger: silentLogger,
               disk: this.disk.mount(),

@@ -14,6 +14,7 @@ import { assignmentsTamper } from './cluster-plants.ts'
 import type { SimBackup } from './cluster-recovery.ts'
 import { SimWorker, type WorkerContext } from './cluster-worker.ts'
 import { SimClock } from './clock.ts'
+import { skipIdleTicks } from './idle-ticks.ts'
 import type { Plant } from './plants.ts'
 import { ROOT_CERTIFICATE } from './root.ts'
 import { Wires } from './wires.ts'
@@ -32,6 +33,8 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
   readonly slowDisks = new Set<number>()
   readonly raftNames = new Map([[1, 'm1']])
   lossPercent = 0
+  /** Saves time in runs whose subject is not Raft. See idle-ticks.ts. */
+  skipsIdleTicks = false
   nextManager = 4
   /** When the current group was recovered. See `SimManager`. */
   recoveredAtMs = 0
@@ -67,6 +70,7 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
         return rate
       },
       tuning: { snapshotEntries: 50 + this.random.below(400), keptEntries: this.random.below(40) },
+      toRaftClock: (clock) => (this.skipsIdleTicks ? skipIdleTicks(clock, () => this.#isRaftIdle()) : clock),
       managerAt: (address) => [...this.managers.values()].find(({ member }) => member.address === address),
       managers: () => [...this.managers.values()].map(({ member: { nodeId, address } }) => ({ nodeId, address })),
       onCommit: (manager) => {
@@ -92,6 +96,20 @@ export class ClusterScene<Worker extends SimWorker = SimWorker> {
     if (this.#isCut(from, to) || random.below(100) < this.lossPercent) return []
     const delay = (): number => 0.2 + random.below(30) / 10 + (random.below(50) === 0 ? random.below(100) : 0)
     return random.below(100) < 1 ? [delay(), delay()] : [delay()]
+  }
+
+  /** Returns true if a majority has the leader's whole log and hears from it, or if no majority is running. */
+  #isRaftIdle(): boolean {
+    const running = this.up()
+    const leader = running.find(({ driver }) => driver?.core.role === 'leader')
+    const core = (leader ?? running[0])?.driver?.core
+    if (core === undefined) return false
+    const majority = Math.floor(core.voters.length / 2) + 1
+    if (leader === undefined) return running.length < majority
+    const reached = running.filter(({ member }) => !this.#isCut(leader.member.nodeId, member.nodeId))
+    const isCurrent = ({ driver, place }: SimManager): boolean =>
+      !place.machine.isStopped && driver?.core.term === core.term && driver.core.log.committed === core.log.lastIndex
+    return reached.length >= majority && reached.every(isCurrent)
   }
 
   up(): readonly SimManager[] {

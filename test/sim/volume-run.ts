@@ -114,6 +114,7 @@ class VolumesRun implements DataObserver {
 
   async go(durationMs: number): Promise<void> {
     const { scene } = this
+    scene.skipsIdleTicks = true
     await scene.form()
     scene.clock.every(WRITE_PERIOD_MS, () => {
       for (const worker of scene.workers) for (const writer of worker.writers().values()) this.#write(writer)
