@@ -61,6 +61,8 @@ export function findExecuted(folder: string): ReadonlyMap<string, readonly Posit
   }
   for (const [url, counters] of readCounters(folder)) {
     const path = fileURLToPath(url)
+    // The code of `node --eval` is named after its current folder.
+    if (!existsSync(path)) continue
     const text = readFileSync(path, 'utf8')
     const map = readSourceMap(`${path}.map`)
     for (const position of findMarkedWords(text, counters.toMarks(text.length))) {

@@ -73,7 +73,7 @@ class Tally {
 async function runCommand({ name, command, isBackground }: CommandJob, context: JobContext): Promise<void> {
   const tally = new Tally()
   const onLine = (line: string): void => tally.add(toOutput(line))
-  const priority = isBackground === true ? ['nice', '-n', '10'] : []
+  const priority = isBackground === true ? ['nice', '-n', '5'] : []
   const ending = await runProcess([...priority, 'sh', '-c', command], {
     env: { NODE_COMPILE_CACHE: COMPILE_CACHE },
     limitMs: LONG_TEST_LIMIT_MS,

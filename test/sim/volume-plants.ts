@@ -7,7 +7,7 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
     { file: 'src/manager/volumes/binding.ts', find: 'leavesData ? [] : claimedBy(view, task)', put: '[]' },
   ],
   /** The last pass of a move begins without waiting for the owner's lock. */
-  'copy-before-lock': [{ file: 'src/manager/volumes/phases.ts', find: 'isDone || operation.fenced', put: 'true' }],
+  'copy-before-lock': [{ file: 'src/manager/volumes/phases.ts', find: 'volumes.every(isOutOfUse)', put: 'true' }],
   /** A task starts although its data has not arrived. */
   'start-before-data': [
     { file: 'src/worker/volumes/index.ts', find: 'volumeIds.length && areUsable', put: 'volumeIds.length' },

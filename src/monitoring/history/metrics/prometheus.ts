@@ -7,8 +7,6 @@ import { Registry, type Metric } from 'prom-client'
 import { sumResources, toLatest, type ClusterView } from './current.ts'
 import { AT, FIRST_BUCKET, LATENCY_BOUNDS_MS, sumAmounts, toKey, toUsage, type Measurement } from './samples.ts'
 
-export const PROMETHEUS_TYPE = Registry.PROMETHEUS_CONTENT_TYPE
-
 export interface ScrapeFacts {
   readonly certificates: readonly { readonly domain: string; readonly expiresMs: number }[]
 }

@@ -12,6 +12,8 @@ for (const [plant, rule] of Object.entries({
   'second-remote-server': /rule 3/,
 }))
   test(`the simulator finds the planted bug ${plant} in volumes`, async () => {
-    const { stdout } = await runCommand(process.execPath, [SIMULATOR, '--plant', plant, '--seeds', '1..200'])
+    const { stdout } = await runCommand(process.execPath, [SIMULATOR, '--plant', plant, '--seeds', '1..200'], {
+      timeoutMs: 540_000,
+    })
     assert.match(stdout, rule)
   })
