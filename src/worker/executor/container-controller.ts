@@ -87,7 +87,7 @@ export interface ControllerComponents {
 const NEVER_STARTED = '0001-01-01'
 const DEFAULT_GRACE_NS = 10e9
 /** As the engine reports it for a container that has ended with its machine. */
-const EXIT_UNKNOWN = 255
+const LOST_WITH_NODE: Exit = { exitCode: 255, error: NODE_WENT_DOWN }
 const UNHEALTHY = 'dockerexec: unhealthy container'
 
 export function containerController(components: ControllerComponents, task: () => Task): TaskController {
@@ -228,6 +228,7 @@ class ContainerController {
   }
 
   async start(signal: AbortSignal, launched?: () => void): Promise<void> {
+    if (await this.#isLost()) throw toExitError(LOST_WITH_NODE)
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     try {
@@ -314,7 +315,7 @@ class ContainerController {
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {
-    if (await this.#isLost()) return { exitCode: EXIT_UNKNOWN, error: NODE_WENT_DOWN }
+    if (await this.#isLost()) return LOST_WITH_NODE
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     const ended = new AbortController()
