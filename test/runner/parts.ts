@@ -103,7 +103,7 @@ function findFiles(folders: string): readonly string[] {
 }
 
 function simulate(flags: string): CommandJob {
-  return { kind: 'command', name: `sim ${flags}`, command: `npm run -s sim -- ${flags}` }
+  return { kind: 'command', name: `sim ${flags}`, command: `npm run -s sim -- ${flags}`, needs: ['linux'] }
 }
 
 /** Returns -1 for a file that needs no root. */
