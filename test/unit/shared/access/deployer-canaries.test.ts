@@ -2,7 +2,7 @@
  * An admin and two deployers act in any order, and nobody answers a question with yes. All that mallory writes is a
  * canary: it has her name in it. No service may ever have both a canary and something that she could not reach herself.
  *
- * ESSAIM_TEST_ROUNDS runs that many new sequences, instead of the same forty.
+ * SEED chooses other sequences, and more of them.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,7 +18,7 @@ import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/s
 import { toRollback } from '../../../sim/release-scene.ts'
 import { ANNS_FOLDER, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
 
-const ROUNDS = process.env['ESSAIM_TEST_ROUNDS']
+const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
 /** What the path `./mallory` of a project becomes if the service already has this volume. */
 const PLANTED_VOLUME = Mount.create({ type: MountType.VOLUME, source: 'shop_dir-mallory', target: '/start' })
@@ -187,7 +187,7 @@ test("nobody gains anything through another user's action, in whatever order the
       if (treasures.length > 0) seen.add('treasure')
     }
   })
-  await fc.assert(property, ROUNDS === undefined ? { numRuns: 40, seed: 1 } : { numRuns: Number(ROUNDS) })
+  await fc.assert(property, SEED === undefined ? { numRuns: 40, seed: 1 } : { numRuns: 300, seed: Number(SEED) })
   // A cluster that refused everything would pass too.
   for (const outcome of ['canary', 'treasure', 'not-confirmed']) assert.ok(seen.has(outcome), outcome)
 })
