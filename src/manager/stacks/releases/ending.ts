@@ -22,6 +22,7 @@ import { hasEnded, isChange, isSameVersion, listReleases, listServices, newStep 
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
+import { compareFiles, listProofs } from './unchanged-files.ts'
 import { restoreService, stopJob } from './writes.ts'
 
 /** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
@@ -126,12 +127,30 @@ function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): reado
     if (step.upgradeId !== undefined) return [name]
     const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
     if (old === undefined || !mayHaveStarted(run, step)) return []
-    run.note(
-      `the database ${name} stays on ${formatImage(spec)}, because an older server may not be able to read its files now; ` +
-        `if it has not changed them, "essaim stack rollback --older-databases ${run.release.stack}" takes it back`,
-    )
+    // `undo` decides, when the files are compared.
+    if (listProofs(run, name).length > 0) return []
+    noteStayingDatabase(run, name)
     return [name, old.name]
   })
+}
+
+function noteStayingDatabase(run: Run, name: string): void {
+  run.note(
+    `the database ${name} stays on ${formatImage(run.entryOf(name).spec)}, because an older server may not be able to read its files now; ` +
+      `if it has not changed them, "essaim stack rollback --older-databases ${run.release.stack}" takes it back`,
+  )
+}
+
+/** Returns false while the files of a database are being compared, and ends the step if they may have changed. */
+function awaitUnchangedFiles(run: Run, step: ReleaseStep): boolean {
+  const proofs = listProofs(run, step.name)
+  if (proofs.length === 0) return true
+  const result = compareFiles(run, step.name, proofs)
+  if (result === 'unproven') {
+    noteStayingDatabase(run, step.name)
+    run.end(step, StepState.SKIPPED)
+  }
+  return result === 'unchanged'
 }
 
 function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): boolean {
@@ -185,6 +204,7 @@ function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
     else run.end(step, StepState.SKIPPED)
     return CONTINUE
   }
+  if (!awaitUnchangedFiles(run, step)) return CONTINUE
   const isNew = entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)
   return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
 }
