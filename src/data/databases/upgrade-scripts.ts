@@ -48,14 +48,16 @@ cd "$PGDATA"
 rm -f postmaster.pid
 
 # Settings files and certificates.
+mkdir $shared/settings
 for name in *; do
   case $name in
-    *.conf) echo "./$name" ;;
+    *.conf) cp -a "./$name" $shared/settings ;;
     base | global | log | pg_* | PG_VERSION | postmaster.* | current_logfiles | backup_* | lost+found) ;;
-    *) echo "./$name" ;;
+    *) cp -a "./$name" $shared/settings ;;
   esac
-done >$shared/settings
-tar -cf $shared/settings.tar -T $shared/settings
+done
+# The new image may have another user. An archive keeps the modes, and is readable for it.
+(cd $shared/settings && tar -cf ../settings.tar ./*)
 
 # The variables of the service may no longer name the user who has created the database.
 echo "COPY (SELECT rolname FROM pg_authid WHERE oid = 10) TO '$shared/superuser'" |
