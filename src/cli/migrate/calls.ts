@@ -1,5 +1,6 @@
 /** Calls that the steps of a migration share. They work with dockerd and with essaimd. */
 import { setTimeout as delay } from 'node:timers/promises'
+import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import type { Service, ServiceSpec, Task } from '../../shared/api-types/swarm.ts'
 import { deadlineExceeded, EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
@@ -44,6 +45,10 @@ export async function waitFor(waiting: Waiting, obstacle: () => Promise<string |
 export function unlessMissing(error: unknown): undefined {
   if (error instanceof EssaimError && error.class === 'not-found') return undefined
   throw error
+}
+
+export function findContainer(client: EngineClient, reference: string): Promise<ContainerInspect | undefined> {
+  return client.json<ContainerInspect>('GET', `/containers/${reference}/json`).catch(unlessMissing)
 }
 
 /** Like `Promise.all`, but nothing is still at work when it throws. */

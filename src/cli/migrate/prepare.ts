@@ -1,25 +1,15 @@
 /** Looks at both sides, and says what a migration would do. */
 import type { HttpEnableRequest, HttpStatus } from '../../shared/api-types/http.ts'
 import { EssaimError, messageOf } from '../../shared/base/errors.ts'
-import { formatSize } from '../../shared/base/units.ts'
-import { toLines } from '../output/releases.ts'
-import { renderTable } from '../output/table.ts'
-import { measure } from './transfer/copy.ts'
 import { chooseImage, type ImageChoice } from './transfer/images.ts'
-import {
-  hasRoutes,
-  isTraefik,
-  sourceKey,
-  type DataMeasurement,
-  type MigrationPlan,
-  type DockerSurvey,
-} from './model.ts'
+import { hasRoutes, isTraefik, type DataMeasurement, type MigrationPlan, type DockerSurvey } from './model.ts'
 import { findRefusal, readDestination } from './cluster/objects.ts'
 import type { MigrationInput } from './plan/input.ts'
 import { planMigration } from './plan/index.ts'
 import type { MigrationSession } from './session.ts'
 import { takeSurvey } from './docker/survey.ts'
 import { readTraefik, type OldTraefik } from './docker/traefik.ts'
+import { measure } from './transfer/measure.ts'
 
 export interface PreparedMigration {
   readonly input: MigrationInput & { readonly measurements: ReadonlyMap<string, DataMeasurement> }
@@ -43,7 +33,7 @@ export async function prepare(session: MigrationSession, names: readonly string[
   )
   const problems = [...plan.problems]
   for (const { spec, running } of plan.services)
-    if (running > 0 && images.get(spec.Name)?.isMissing)
+    if (running > 0 && images.get(spec.Name)?.kind === 'missing')
       problems.push(`${spec.Name}: neither Docker nor a registry has its image`)
   const traefik = await findTraefik(session, survey, plan, problems)
   const refusal = problems.length === 0 ? await findRefusal(target, plan) : undefined
@@ -74,57 +64,4 @@ async function findTraefik(
     problems.push(`cannot read the settings of ${proxy.name}: ${messageOf(error)}; ${advice(proxy.name)}`)
     return undefined
   }
-}
-
-export function formatPreparation(
-  { source }: MigrationSession,
-  { input, plan, images, traefik, http }: PreparedMigration,
-): string {
-  const route = (from: string): string => `${source.hostname(from)} -> ${plan.nodes.get(from)?.hostname}`
-  const sizes = plan.data.map((item) => input.measurements.get(sourceKey(item))?.bytes ?? 0)
-  const copies = new Map([...images.values()].map((image) => [image.copy?.id ?? image.reference, image]))
-  const rows = [
-    ...plan.services.map(({ spec, running }) => [
-      'service',
-      spec.Name,
-      running > 0 ? `pauses (${running} running)` : 'does not run',
-    ]),
-    ...plan.data.map((item, at) => [item.kind, item.target, `${formatSize(sizes[at] ?? 0)}, ${route(item.from)}`]),
-    ...[...copies.values()].map(({ reference, copy }) => [
-      'image',
-      reference.replace(/@.*/, ''),
-      copy ? `${formatSize(copy.bytes)}, copied` : 'from its registry',
-    ]),
-    ...plan.networks.map(({ Name }) => ['network', String(Name), '']),
-    ...plan.files.map(({ kind, spec }) => [kind, spec.Name, '']),
-    ...[...plan.nodeLabels].flatMap(([id, labels]) =>
-      Object.entries(labels).map((pair) => [
-        'label',
-        pair.join('='),
-        `on ${input.destination.nodes.find((node) => node.id === id)?.hostname}`,
-      ]),
-    ),
-    ...(traefik
-      ? [
-          [
-            'http',
-            "Traefik's settings",
-            `with ${traefik.certificates.length} certificates${http ? '; turns the ingress on' : ''}`,
-          ],
-        ]
-      : []),
-  ]
-  const total = [...sizes, ...[...copies.values()].map(({ copy }) => copy?.bytes ?? 0)].reduce((a, b) => a + b, 0)
-  const section = (title: string, lines: readonly string[]): readonly string[] =>
-    lines.length > 0 ? ['', title, ...lines.map((line) => `  - ${line}`)] : []
-  return toLines([
-    ...renderTable([['KIND', 'NAME', 'DETAILS'], ...rows])
-      .trimEnd()
-      .split('\n'),
-    '',
-    `Nodes: ${[...plan.nodes.keys()].map(route).join(', ')}`,
-    `${formatSize(total)} to copy, while the services keep running. Then they pause for the last changes and their start.`,
-    ...section('Good to know:', plan.notes),
-    ...section('Cannot move:', plan.problems),
-  ])
 }

@@ -6,12 +6,13 @@ import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
 import { confirmed } from '../confirm.ts'
 import { quoted } from '../transport.ts'
-import { describeWrites } from './transfer/copy.ts'
 import type { Migration } from './cluster/journal.ts'
+import { removeServices } from './cluster/services.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
-import { listServices, removeServices } from './cluster/objects.ts'
+import { listServices } from './cluster/objects.ts'
 import { listRestarted, requireOld, startOld } from './docker/switching.ts'
 import type { MigrationSession } from './session.ts'
+import { describeWrites } from './transfer/measure.ts'
 
 /** A short time limit for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
@@ -24,8 +25,8 @@ export const undoCommand = ({ options }: MigrationSession, names: readonly strin
     ...names.map((name) => (/^[\w.-]+$/.test(name) ? name : quoted(name))),
   ].join(' ')
 
-/** That includes the services which a stack has got since. */
-export const ownOf = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
+/** Returns the services of the migration, and those that its stacks have got since. */
+export const selectServices = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>
   all.filter(
     ({ Spec }) =>
       names.includes(Spec.Labels?.[STACK_LABEL] ?? '') || services.some(({ spec }) => spec.Name === Spec.Name),
@@ -40,21 +41,38 @@ export function mayHaveClients(migration: Migration, all: readonly Service[]): b
     Boolean(Spec.EndpointSpec?.Ports?.length) ||
     routingOf(Spec.Labels).length > 0 ||
     !migration.services.some(({ spec }) => spec.Name === Spec.Name && !networksOf(spec).includes('host'))
-  return migration.phase === 'open' || migration.phase === 'moved' || ownOf(migration, all).some(isOpen)
+  return migration.phase === 'open' || migration.phase === 'moved' || selectServices(migration, all).some(isOpen)
 }
 
-/** Returns the exit status. */
+/**
+ * Returns the exit status.
+ *
+ * @throws not-found `stack`; failed-precondition `migrate-together`, `migrate-removed`, `unconfirmed`, `migrate-undo`
+ */
 export async function undo(session: MigrationSession, wanted: readonly string[]): Promise<number> {
-  const { cli, source, journal, options, say } = session
-  const { migrations } = journal.entries
-  const unknown = wanted.find((name) => !migrations.some(({ names }) => names.includes(name)))
-  if (unknown !== undefined || wanted.length === 0) {
-    const moved = migrations.flatMap(({ names }) => names).join(', ') || 'nothing'
-    throw notFound(
-      'stack',
-      `${unknown === undefined ? 'name what should go back' : `${unknown} has not moved from there`}; this cluster has got: ${moved}`,
-    )
-  }
+  const { options, say } = session
+  const migrations = chooseMigrations(session, wanted)
+  const losses: string[] = []
+  for (const migration of migrations) losses.push(...(await listLosses(session, migration)))
+  if (losses.length === 0) say('No write to a copied volume or folder would be lost.')
+  else say('Docker has the data as it was before the move. These writes would be lost:')
+  for (const loss of losses) say(`  - ${loss}`)
+  if (options.isDryRun) return 0
+  if (losses.length > 0) await requireConsent(session)
+  for (const migration of migrations) await goBack(session, migration)
+  say(
+    `${wanted.join(', ')} runs in Docker again. The copies stay in the new cluster, until another migration overwrites them.`,
+  )
+  return 0
+}
+
+function chooseMigrations(session: MigrationSession, wanted: readonly string[]): readonly Migration[] {
+  const { migrations } = session.journal.entries
+  const moved = migrations.flatMap(({ names }) => names)
+  const choice = `this cluster has got: ${moved.join(', ') || 'nothing'}`
+  if (wanted.length === 0) throw notFound('stack', `name what should go back; ${choice}`)
+  const unknown = wanted.find((name) => !moved.includes(name))
+  if (unknown !== undefined) throw notFound('stack', `${unknown} has not moved from there; ${choice}`)
   const chosen = migrations.filter(({ names }) => names.some((name) => wanted.includes(name)))
   const names = chosen.flatMap((each) => each.names)
   if (names.some((name) => !wanted.includes(name)))
@@ -62,50 +80,44 @@ export async function undo(session: MigrationSession, wanted: readonly string[])
       'migrate-together',
       `these have moved together, and go back together: ${undoCommand(session, names)}`,
     )
-  const losses: string[] = []
-  const present = await listServices(session.target)
-  for (const migration of chosen.filter((each) => mayHaveClients(each, present))) {
-    const restarted = await listRestarted(source, migration.originals)
-    await requireOld(
-      source,
-      migration.originals.filter((each) => !restarted.includes(each)),
-      migration.data,
-    )
-    losses.push(...(await listLosses(session, migration)))
-    losses.push(...restarted.map(({ name }) => `${name} was started in Docker again: check that it has its data there`))
-    losses.push(...listUnnamed(migration).map((item) => describeUnnamed(session, item)))
-  }
-  const title = 'Docker has the data as it was before the move. These writes would be lost:'
-  say(
-    ...(losses.length > 0
-      ? [title, ...losses.map((text) => `  - ${text}`)]
-      : ['No write to a copied volume or folder would be lost.']),
-  )
-  if (options.isDryRun) return 0
-  if (losses.length > 0 && !options.agrees && !(cli.stdin.isTTY && (await confirmed(cli, 'Go back all the same?'))))
-    throw failedPrecondition('unconfirmed', 'Nothing was changed. If this is what you want, add --yes')
-  for (const migration of chosen) await goBack(session, migration)
-  say(
-    `${names.join(', ')} runs in Docker again. The copies stay in the new cluster, until another migration overwrites them.`,
-  )
-  return 0
+  return chosen
 }
 
-async function listLosses(
+async function requireConsent({ cli, options }: MigrationSession): Promise<void> {
+  if (options.agrees) return
+  if (cli.stdin.isTTY && (await confirmed(cli, 'Go back all the same?'))) return
+  throw failedPrecondition('unconfirmed', 'Nothing was changed. If this is what you want, add --yes')
+}
+
+/** Returns a sentence for each thing that going back would lose. */
+async function listLosses(session: MigrationSession, migration: Migration): Promise<readonly string[]> {
+  const { source, target } = session
+  if (!mayHaveClients(migration, await listServices(target))) return []
+  const restarted = await listRestarted(source, migration.originals)
+  const stopped = migration.originals.filter((each) => !restarted.includes(each))
+  await requireOld(source, stopped, migration.data)
+  return [
+    ...(await listWrites(session, migration)),
+    ...restarted.map(({ name }) => `${name} was started in Docker again: check that it has its data there`),
+    ...listUnnamed(migration).map((item) => describeUnnamed(session, item)),
+  ]
+}
+
+async function listWrites(
   { target, helpers, waiting }: MigrationSession,
   { data, clocks }: Migration,
 ): Promise<readonly string[]> {
   const volumes = await target.json<SwarmVolume[]>('GET', '/swarm/volumes')
   const isInPlace = ({ kind, target: name, to }: DataItem): boolean =>
     kind === 'folder' || volumes.some(({ Name, NodeID }) => Name === name && NodeID === to)
-  const whole = ({ target: name, to }: DataItem): string =>
+  const describeAllChanges = ({ target: name, to }: DataItem): string =>
     `${name}: all changes since ${to in clocks ? new Date(Number(clocks[to]) * 1_000).toISOString() : 'the copy'}`
   const present = data.filter(isInPlace)
   const found = await describeWrites(helpers, present, clocks, waiting).catch((error: unknown) => {
     waiting.signal.throwIfAborted()
-    return present.map((item) => `${whole(item)} (they cannot be listed: ${messageOf(error)})`)
+    return present.map((item) => `${describeAllChanges(item)} (they cannot be listed: ${messageOf(error)})`)
   })
-  return [...found, ...data.filter((item) => !isInPlace(item)).map(whole)]
+  return [...found, ...data.filter((item) => !isInPlace(item)).map(describeAllChanges)]
 }
 
 /** Swarm gives each task a new volume where the spec names none, so going back does not return to these. */
@@ -121,6 +133,13 @@ export function listUnnamed({ originals, data }: Migration): readonly DataItem[]
   )
 }
 
+/** Says what became of a stack that has gone back before clients could reach it. */
+export function describeReturn(migration: Migration): string {
+  const isComplete = listUnnamed(migration).length === 0
+  const result = isComplete ? 'and nothing is lost' : 'but without the files of its volumes that have no name'
+  return `${migration.names.join(', ')} runs in Docker again, ${result}.`
+}
+
 const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =>
   `${item.target}: Docker's next task gets an empty volume in its place. The old files are in the volume ${item.source} on ${source.hostname(item.from)}, until Docker removes the stopped container`
 
@@ -131,7 +150,7 @@ export async function goBack(session: MigrationSession, migration: Migration): P
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
   const waiting = { ...session.waiting, timeoutMs, signal: new AbortController().signal }
   try {
-    const own = ownOf(migration, await listServices(target))
+    const own = selectServices(migration, await listServices(target))
     const removed = [...new Set([...migration.removed, ...own.map(({ ID }) => ID)])]
     await journal.record(names, { ...migration, phase: 'undoing', removed })
     if (own.length > 0) say(`Remove ${own.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)

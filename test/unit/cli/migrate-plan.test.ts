@@ -13,7 +13,7 @@ import {
   type DataMeasurement,
   type OldService,
 } from '../../../src/cli/migrate/model.ts'
-import { writesTo } from '../../../src/cli/migrate/plan/data.ts'
+import { writesTo } from '../../../src/cli/migrate/plan/paths.ts'
 import type { MigrationInput } from '../../../src/cli/migrate/plan/input.ts'
 import { planMigration } from '../../../src/cli/migrate/plan/index.ts'
 

@@ -3,7 +3,7 @@ import type { Service, ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from '../calls.ts'
 import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from '../model.ts'
-import { writesTo } from '../plan/data.ts'
+import { writesTo } from '../plan/paths.ts'
 import type { DockerSource } from './source.ts'
 import { listRunning, takeSurvey } from './survey.ts'
 

@@ -6,18 +6,31 @@ import { EssaimError, failedPrecondition, messageOf } from '../../../shared/base
 import { listed } from '../../../shared/compose/merge.ts'
 import { parseLabels, parseText, tree } from '../../../shared/compose/values.ts'
 import type { EngineClient } from '../../client.ts'
-import { combine, readTraefikService, readTraefikText, type Values } from '../../traefik-files.ts'
+import { combine, readTraefikService, readTraefikText, type TraefikService, type Values } from '../../traefik-files.ts'
 import type { Waiting } from '../calls.ts'
-import { run } from '../transfer/helpers.ts'
 import { containerOf, type OldService } from '../model.ts'
+import { run } from '../transfer/shell.ts'
 import type { DockerSource } from './source.ts'
 
 export interface OldTraefik {
   readonly values: Values
-  /** Each with its key, as PEM. A temporary one is from an authority, which will give the cluster its own. */
-  readonly certificates: readonly { readonly pem: string; readonly isTemporary: boolean }[]
+  readonly certificates: readonly OldCertificate[]
   readonly enable: HttpEnableRequest
 }
+
+interface OldCertificate {
+  /** The certificate and its key. */
+  readonly pem: string
+  /** It is from an authority, which will give the cluster its own. */
+  readonly isTemporary: boolean
+}
+
+/** Runs a script in Traefik's container, and returns its output. */
+type RunScript = (script: string, ...args: readonly string[]) => Promise<string>
+
+const FIND_FIRST_FILE = 'for file; do if [ -f "$file" ]; then printf %s "$file"; break; fi; done'
+const READ_IF_PRESENT = '[ ! -e "$1" ] || cat -- "$1"'
+const CERTIFICATE_FILE = /^tls\.(certificates\[\d+\]|stores\..*\.defaultcertificate)\./
 
 /** Where Traefik looks for its static configuration. */
 const STATIC_FILES = ['/etc/traefik/traefik', 'traefik'].flatMap((base) =>
@@ -32,74 +45,78 @@ export async function readTraefik(
 ): Promise<OldTraefik> {
   const { node = '', container } = tasks.find(({ isRunning }) => isRunning) ?? {}
   if (container === undefined) throw failedPrecondition('migrate-traefik', `${name} has no running task`)
-  const sh = async (script: string, ...args: readonly string[]): Promise<string> =>
-    String(await run({ client: source.engine(node), id: container.Id }, ['sh', '-ec', script, 'sh', ...args], waiting))
-  const read = async (path: string): Promise<Values> => readTraefikText(path, await sh('cat -- "$1"', path))
-  const { Entrypoint, Cmd, Env } = container.Config
-  const image = containerOf(spec).Image ?? ''
-  const labels = { ...container.Config.Labels, ...spec.Labels }
-  const ofCommand = readTraefikService({
-    image,
+  const shell = { client: source.engine(node), id: container.Id }
+  const sh: RunScript = async (script, ...args) =>
+    String(await run(shell, ['sh', '-ec', script, 'sh', ...args], waiting))
+  const { Entrypoint, Cmd, Env, Labels } = container.Config
+  const staticValues = await readStatic(sh, {
+    image: containerOf(spec).Image ?? '',
     command: [...(Entrypoint ?? []), ...(Cmd ?? [])],
     environment: parseLabels(Env),
-    labels,
+    labels: { ...Labels, ...spec.Labels },
   })
-  const file = await sh(
-    'for file; do if [ -f "$file" ]; then printf %s "$file"; break; fi; done',
-    ofCommand['configfile'] ?? '',
-    ...STATIC_FILES,
-  )
-  // With a file, Traefik ignores its flags.
-  const fixed =
-    file === ''
-      ? ofCommand
-      : { ...readTraefikService({ image, command: [], environment: {}, labels }), ...(await read(file)) }
-  const folder = fixed['providers.file.directory']
-  const single = fixed['providers.file.filename']
-  const found = folder
-    ? (await sh('find -L "$1" -type f', folder)).split('\n').filter((each) => /\.(toml|ya?ml)$/.test(each))
-    : listed(single).map(String)
-  const parts = [fixed]
-  for (const path of found) parts.push(await read(path))
-  const certificates = await readCertificates(parts, (path) => sh('[ ! -e "$1" ] || cat -- "$1"', path))
-  const entries = parts.flatMap(Object.entries<string>).filter(([key]) => !CERTIFICATE_FILE.test(key))
-  const setting = (key: string): string | undefined => entries.find(([each]) => each.endsWith(`.acme.${key}`))?.[1]
-  const Email = setting('email')
-  const AcmeDirectory = setting('caserver')
-  // The import would warn about these, although they are taken care of.
-  const isOrdered = Email !== undefined && !entries.some(([key]) => key.includes('.acme.dnschallenge'))
-  const rest = entries.filter(
-    ([key]) => !key.startsWith('providers.file.') && !(isOrdered && key.startsWith('certificatesresolvers.')),
-  )
-  return {
-    values: combine(name, rest),
-    certificates,
-    enable: { ...(Email && { Email }), ...(AcmeDirectory && { AcmeDirectory }) },
-  }
+  const configurations = [staticValues]
+  for (const path of await listDynamicFiles(sh, staticValues)) configurations.push(await readConfiguration(sh, path))
+
+  const certificates = await readAcmeCertificates(sh, staticValues)
+  for (const values of configurations) certificates.push(...(await readOwnCertificates(sh, values)))
+  const enable = toEnableRequest(staticValues)
+  const hasDnsChallenge = Object.keys(staticValues).some((key) => key.includes('.acme.dnschallenge'))
+  const replacesResolvers = enable.Email !== undefined && !hasDnsChallenge
+  // The import would warn about these keys, although they are taken care of.
+  const isHandled = (key: string): boolean =>
+    CERTIFICATE_FILE.test(key) ||
+    key.startsWith('providers.file.') ||
+    (replacesResolvers && key.startsWith('certificatesresolvers.'))
+  const entries = configurations.flatMap(Object.entries<string>).filter(([key]) => !isHandled(key))
+  return { values: combine(name, entries), certificates, enable }
 }
 
-const CERTIFICATE_FILE = /^tls\.(certificates\[\d+\]|stores\..*\.defaultcertificate)\./
+async function readStatic(sh: RunScript, service: TraefikService): Promise<Values> {
+  const ofFlags = readTraefikService(service)
+  const file = await sh(FIND_FIRST_FILE, ofFlags['configfile'] ?? '', ...STATIC_FILES)
+  if (file === '') return ofFlags
+  // With a file, Traefik ignores its flags and variables.
+  const ofLabels = readTraefikService({ ...service, command: [], environment: {} })
+  return { ...ofLabels, ...(await readConfiguration(sh, file)) }
+}
 
-async function readCertificates(
-  parts: readonly Values[],
-  read: (path: string) => Promise<string>,
-): Promise<OldTraefik['certificates']> {
-  const certificates = []
-  for (const values of parts) {
-    const resolvers = new Set(
-      Object.keys(values).flatMap((key) => /^certificatesresolvers\.[^.]+\.acme\b/.exec(key)?.[0] ?? []),
-    )
-    for (const path of new Set([...resolvers].map((prefix) => values[`${prefix}.storage`] ?? 'acme.json')))
-      certificates.push(...parseAcmeStore(path, await read(path)).map((pem) => ({ pem, isTemporary: true })))
-    for (const [key, path] of Object.entries(values).filter(
-      ([each]) => CERTIFICATE_FILE.test(each) && each.endsWith('.certfile'),
-    )) {
-      // Each may be a path, or the content itself.
-      const texts = [path, values[key.replace(/certfile$/, 'keyfile')] ?? ''].map(async (each) =>
-        each.includes('-----') ? each : read(each),
-      )
-      certificates.push({ pem: (await Promise.all(texts)).join('\n'), isTemporary: false })
-    }
+async function listDynamicFiles(sh: RunScript, values: Values): Promise<readonly string[]> {
+  const { 'providers.file.directory': folder, 'providers.file.filename': file } = values
+  if (!folder) return file ? [file] : []
+  const paths = await sh('find -L "$1" -type f', folder)
+  return paths.split('\n').filter((path) => /\.(toml|ya?ml)$/.test(path))
+}
+
+async function readConfiguration(sh: RunScript, path: string): Promise<Values> {
+  return readTraefikText(path, await sh('cat -- "$1"', path))
+}
+
+function toEnableRequest(values: Values): HttpEnableRequest {
+  const findSetting = (name: string): string | undefined =>
+    Object.entries(values).find(([key]) => key.endsWith(`.acme.${name}`))?.[1]
+  const Email = findSetting('email')
+  const AcmeDirectory = findSetting('caserver')
+  return { ...(Email && { Email }), ...(AcmeDirectory && { AcmeDirectory }) }
+}
+
+async function readAcmeCertificates(sh: RunScript, values: Values): Promise<OldCertificate[]> {
+  const resolvers = Object.keys(values).flatMap((key) => /^certificatesresolvers\.[^.]+\.acme\b/.exec(key)?.[0] ?? [])
+  const stores = new Set(resolvers.map((resolver) => values[`${resolver}.storage`] ?? 'acme.json'))
+  const pems: string[] = []
+  for (const path of stores) pems.push(...parseAcmeStore(path, await sh(READ_IF_PRESENT, path)))
+  return pems.map((pem) => ({ pem, isTemporary: true }))
+}
+
+async function readOwnCertificates(sh: RunScript, values: Values): Promise<readonly OldCertificate[]> {
+  const read = async (pathOrPem = ''): Promise<string> =>
+    pathOrPem.includes('-----') ? pathOrPem : sh(READ_IF_PRESENT, pathOrPem)
+  const certificates: OldCertificate[] = []
+  for (const key of Object.keys(values)) {
+    if (!CERTIFICATE_FILE.test(key) || !key.endsWith('.certfile')) continue
+    const certificate = await read(values[key])
+    const privateKey = await read(values[key.replace(/certfile$/, 'keyfile')])
+    certificates.push({ pem: `${certificate}\n${privateKey}`, isTemporary: false })
   }
   return certificates
 }

@@ -8,8 +8,9 @@ import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from '../mod
 import type { OldFile, OldService, MigrationPlan } from '../model.ts'
 import type { MigrationInput, Planning } from './input.ts'
 import { planData } from './data.ts'
-import { mapNodes, planPlacement } from './nodes.ts'
+import { mapNodes } from './nodes.ts'
 import { describeUnreachable } from '../docker/source.ts'
+import { planPlacement } from './placement.ts'
 
 /** @throws not-found `stack`; invalid-argument `migrate-node` */
 export function planMigration(input: MigrationInput): MigrationPlan {
@@ -23,11 +24,12 @@ export function planMigration(input: MigrationInput): MigrationPlan {
     note: (text) => void notes.add(text),
     refuse: (text) => void problems.add(text),
   }
-  const moving = leaving.filter((service) => isRecreated(planning, service))
+  for (const service of leaving) checkService(planning, service)
+  const moving = leaving.filter((service) => !isTraefik(service) && !isJob(service))
   checkNames(planning, names)
   checkNeighbours(planning)
   const nodes = mapNodes(planning)
-  const { data, services } = planData(planning, moving, nodes)
+  const { data, services } = planData({ ...planning, nodes }, moving)
   const placed = planPlacement(planning, services, nodes)
   const specs = moving.map(({ spec }) => spec)
   const networks = planNetworks(planning, specs)
@@ -44,27 +46,28 @@ function chooseNames({ survey, names, moved }: MigrationInput): readonly string[
   throw notFound('stack', `Docker has ${what}; ${advice}`)
 }
 
-function isRecreated({ survey, note, refuse }: Planning, service: OldService): boolean {
+const isJob = ({ spec }: OldService): boolean => Boolean(spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob)
+
+function checkService({ survey, note, refuse }: Planning, service: OldService): void {
   const { name, spec, problems, tasks } = service
   for (const { node } of tasks) {
-    const found = survey.nodes.find(({ id }) => id === node)
-    if (found?.found === undefined) refuse(describeUnreachable(found?.hostname ?? node))
+    const machine = survey.nodes.find(({ id }) => id === node)
+    if (machine?.found === undefined) refuse(describeUnreachable(machine?.hostname ?? node))
   }
   if (isTraefik(service)) {
     note(`${name} is replaced by Essaim's HTTP ingress`)
-    return false
+    return
   }
-  if (spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob) {
+  if (isJob(service)) {
     if (service.original.running > 0) refuse(`the job ${name} is running; wait for its end`)
     note(`${name} is a job, which would run again; it comes with your next "essaim stack deploy"`)
-    return false
+    return
   }
   for (const problem of problems) refuse(`${name}: ${problem}`)
   if (spec.Mode?.Replicated?.Replicas === 0) note(`${name} does not run, and gets 0 replicas`)
   else if (service.original.running === 0) note(`${name} has no running task, so the migration does not wait for it`)
   for (const { HostIP, PublishedPort } of spec.EndpointSpec?.Ports ?? [])
     if (HostIP && !HostIP.startsWith('127.')) note(`${name} keeps its port ${PublishedPort} for the address ${HostIP}`)
-  return true
 }
 
 function checkNames({ destination, leaving, refuse }: Planning, names: readonly string[]): void {

@@ -1,11 +1,14 @@
-/** Measures and copies volumes and host folders, with rsync in a helper on each side. */
+/** Copies volumes and host folders, with rsync in a helper on each side. */
+import assert from 'node:assert'
 import { posix } from 'node:path'
-import type { Mount } from '../../../shared/api-types/containers.ts'
+import pLimit from 'p-limit'
 import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
-import { formatSize } from '../../../shared/base/units.ts'
 import { allEnded, type Waiting } from '../calls.ts'
-import { bash, execute, run, type Execution, type Helpers, type Shell } from './helpers.ts'
-import { sourceKey, type DataItem, type DataMeasurement } from '../model.ts'
+import { type Helpers } from './helpers.ts'
+import { type DataItem, type DataMeasurement } from '../model.ts'
+import { requireSpace } from './measure.ts'
+import { mountCopies, mountOriginals, type MountedItem } from './mounted-data.ts'
+import { bash, execute, run, type Execution } from './shell.ts'
 
 /** As for a move between nodes (`runtime/volume/rsync.ts`). The labels of SELinux belong to their machine. */
 const RSYNC = `rsync --archive --hard-links --acls --xattrs --sparse --numeric-ids --delete-before --force
@@ -49,114 +52,8 @@ const RECEIVE = String.raw`path=$1 source=$2 isLive=$3
   sync -f "$path"
   exit $status`
 
-/** Prints `bytes empty file identity` for each path. */
-const MEASURE = String.raw`for path; do
-    bytes=$({ du -s -B1 "$path" || true; } 2>/dev/null | cut -f 1)
-    echo "$bytes $(find "$path" -maxdepth 0 -printf %y -empty -printf -) $(cat /proc/sys/kernel/random/boot_id)$(stat -c %d:%i "$path")"
-  done`
-
-/** The same for the paths of a node, whose own programs follow its links. */
-const LOOK = String.raw`chroot /host find / -maxdepth 0 >&2
-  for path; do
-    echo "0 $(chroot /host find -H "$path" -maxdepth 0 -printf %y -empty -printf - 2>/dev/null || echo d-)" \
-      "$(cat /proc/sys/kernel/random/boot_id)$(chroot /host stat -L -c %d:%i "$path" 2>/dev/null)"
-  done`
-
-/** The items of one node, each with its path in the helpers. */
-const byNode = (data: readonly DataItem[], side: 'from' | 'to') =>
-  Map.groupBy(
-    data.map((item, at) => ({ item, path: `/data/${at}` })),
-    ({ item }) => item[side],
-  )
-
-function startReaders(helpers: Helpers, data: readonly DataItem[]): Promise<ReadonlyMap<string, Shell>> {
-  const toMount = ({ kind, source: Source }: DataItem, Target: string): Mount =>
-    kind === 'volume'
-      ? { Type: 'volume', Source, Target, VolumeOptions: { NoCopy: true } }
-      : { Type: 'bind', Source, Target }
-  return startOnEach(byNode(data, 'from'), (node, all) =>
-    helpers.startOld(
-      node,
-      all.map(({ item, path }) => toMount(item, path)),
-      all.some(({ item }) => item.isPrivileged),
-    ),
-  )
-}
-
-function startWriters(helpers: Helpers, data: readonly DataItem[]): Promise<ReadonlyMap<string, Shell>> {
-  // A mounted file cannot be replaced, so its folder is mounted.
-  const toMount = ({ kind, target, labels, isFile }: DataItem, Target: string): Mount =>
-    kind === 'volume'
-      ? { Type: 'volume', Source: target, Target, VolumeOptions: { NoCopy: true, Labels: labels } }
-      : {
-          Type: 'bind',
-          Source: isFile ? posix.dirname(target) : target,
-          Target,
-          BindOptions: { CreateMountpoint: true },
-        }
-  return startOnEach(byNode(data, 'to'), (node, all) =>
-    helpers.startNew(node, {
-      Mounts: all.map(({ item, path }) => toMount(item, path)),
-      CapabilityAdd: all.some(({ item }) => item.isPrivileged) ? ['CAP_SYS_ADMIN'] : [],
-    }),
-  )
-}
-
-async function startOnEach<T>(groups: ReadonlyMap<string, T>, start: (node: string, group: T) => Promise<Shell>) {
-  return new Map(await allEnded([...groups].map(async ([node, group]) => [node, await start(node, group)] as const)))
-}
-
-const writtenPath = ({ isFile, target }: DataItem, path: string): string =>
-  isFile ? `${path}/${posix.basename(target)}` : path
-
-function shellOf(shells: ReadonlyMap<string, Shell>, node: string): Shell {
-  const found = shells.get(node)
-  if (found === undefined) throw failedPrecondition('migrate-helper', `the node ${node} has no helper`)
-  return found
-}
-
-/** Returns the measurements by `sourceKey`. */
-export async function measure(helpers: Helpers, data: readonly DataItem[], waiting: Waiting) {
-  const ask = async (shell: Shell, script: string, paths: readonly string[]): Promise<readonly string[][]> =>
-    String(await run(shell, bash(script, ...paths), waiting))
-      .split('\n')
-      .map((line) => line.split(' '))
-  const found = new Map<string, DataMeasurement>()
-  const identities = new Map<string, string | undefined>()
-  const readers = await startReaders(helpers, data)
-  for (const [node, all] of byNode(data, 'from')) {
-    const lines = await ask(
-      shellOf(readers, node),
-      MEASURE,
-      all.map(({ path }) => path),
-    )
-    for (const [at, { item }] of all.entries()) {
-      const [bytes, type = '', identity] = lines[at] ?? []
-      found.set(sourceKey(item), { bytes: Number(bytes), isEmpty: type.endsWith('-'), isFile: !type.startsWith('d') })
-      identities.set(sourceKey(item), identity)
-    }
-  }
-  for (const [node, all] of byNode(
-    data.filter(({ kind }) => kind === 'folder'),
-    'to',
-  )) {
-    const shell = await helpers.startNew(node, {
-      Mounts: [{ Type: 'bind', Source: '/', Target: '/host', ReadOnly: true }],
-    })
-    const lines = await ask(
-      shell,
-      LOOK,
-      all.map(({ item }) => item.target),
-    )
-    for (const [at, { item }] of all.entries()) {
-      const [, type, identity] = lines[at] ?? []
-      const known = found.get(sourceKey(item))
-      const onTarget = identity === identities.get(sourceKey(item)) ? 'same' : type === 'd-' ? 'nothing' : 'files'
-      if (known !== undefined) found.set(sourceKey(item), { ...known, onTarget })
-    }
-  }
-  return found
-}
+/** sshd refuses more than ten logins at once. */
+const COPIES_AT_ONCE = 4
 
 export interface Copier {
   /**
@@ -176,44 +73,54 @@ export async function startCopier(
   measurements: ReadonlyMap<string, DataMeasurement>,
   waiting: Waiting,
 ): Promise<Copier> {
-  const readers = await startReaders(helpers, data)
-  const writers = await startWriters(helpers, data)
-  for (const [node, all] of byNode(data, 'to')) await requireSpace(shellOf(writers, node), all, measurements, waiting)
-  const copy = async (item: DataItem, at: number, isLive: boolean, onBytes: (count: number) => void): Promise<void> => {
-    const path = `/data/${at}`
-    const receive = bash(RECEIVE, writtenPath(item, path), item.isFile ? path : `${path}/`, String(isLive))
-    const [sender, receiver] = await Promise.all([
-      execute(shellOf(readers, item.from), bash(SEND, path, String(at)), waiting),
-      execute(shellOf(writers, item.to), receive, waiting),
-    ])
-    // The receiver also learns of the sender's errors, and knows which of them count.
-    const [sent, received] = await Promise.allSettled([
-      relay(sender, receiver, onBytes),
-      relay(receiver, sender, onBytes),
-    ])
-    const reasons = [sent, received].flatMap((each) => (each.status === 'rejected' ? messageOf(each.reason) : []))
-    if (received.status === 'rejected')
-      throw failedPrecondition('migrate-copy', `cannot copy ${item.source}: ${reasons.join('\n')}`)
-  }
+  const originals = await mountOriginals(helpers, data)
+  const copies = await mountCopies(helpers, data)
+  await requireSpace(copies, measurements, waiting)
+  const limit = pLimit(COPIES_AT_ONCE)
   return {
     async pass(isLive, onBytes) {
-      const queue = [...data.entries()]
-      const work = async (): Promise<void> => {
-        for (let next = queue.shift(); next !== undefined; next = queue.shift())
-          await copy(next[1], next[0], isLive, onBytes)
-      }
-      await allEnded(Array.from({ length: COPIES_AT_ONCE }, work))
+      const transfers = originals.map((original, index) => {
+        const copy = copies[index]
+        assert(copy !== undefined)
+        return limit(() => copyItem(original, copy, { isLive, onBytes, waiting }))
+      })
+      await allEnded(transfers)
     },
     async readClocks() {
-      const read = async ([node, shell]: [string, Shell]) =>
-        [node, String(await run(shell, ['date', '+%s.%N'], waiting)).trim()] as const
-      return Object.fromEntries(await allEnded([...writers].map(read)))
+      const shells = new Map(copies.map(({ item, shell }) => [item.to, shell]))
+      const readings = [...shells].map(async ([node, shell]) => {
+        const output = await run(shell, ['date', '+%s.%N'], waiting)
+        return [node, output.toString().trim()] as const
+      })
+      return Object.fromEntries(await allEnded(readings))
     },
   }
 }
 
-/** sshd refuses more than ten logins at once. */
-const COPIES_AT_ONCE = 4
+interface Pass {
+  readonly isLive: boolean
+  readonly onBytes: (count: number) => void
+  readonly waiting: Waiting
+}
+
+async function copyItem(original: MountedItem, copy: MountedItem, { isLive, onBytes, waiting }: Pass): Promise<void> {
+  waiting.signal.throwIfAborted()
+  const { item, path } = original
+  // With the slash, rsync copies what is in the folder.
+  const source = item.isFile ? path : `${path}/`
+  const [sender, receiver] = await Promise.all([
+    execute(original.shell, bash(SEND, path, posix.basename(path)), waiting),
+    execute(copy.shell, bash(RECEIVE, copy.path, source, String(isLive)), waiting),
+  ])
+  const [sent, received] = await Promise.allSettled([
+    relay(sender, receiver, onBytes),
+    relay(receiver, sender, onBytes),
+  ])
+  // The receiver also learns of the sender's errors, and knows which of them count.
+  if (received.status === 'fulfilled') return
+  const reasons = [sent, received].flatMap((each) => (each.status === 'rejected' ? messageOf(each.reason) : []))
+  throw failedPrecondition('migrate-copy', `cannot copy ${item.source}: ${reasons.join('\n')}`)
+}
 
 async function relay(from: Execution, to: Execution, onBytes: (count: number) => void): Promise<void> {
   try {
@@ -225,54 +132,4 @@ async function relay(from: Execution, to: Execution, onBytes: (count: number) =>
     to.input.end()
   }
   await from.requireSuccess()
-}
-
-/** A full disk would also stop the tasks that the node has already. */
-async function requireSpace(
-  shell: Shell,
-  all: readonly { readonly item: DataItem; readonly path: string }[],
-  measurements: ReadonlyMap<string, DataMeasurement>,
-  waiting: Waiting,
-): Promise<void> {
-  const script = `for path; do echo "$(stat -f -c '%i %a %S' "$path") $(du -sx -B1 "$path" | cut -f 1)"; done`
-  const large = all.filter(({ item }) => !item.isFile)
-  const lines = String(await run(shell, bash(script, ...large.map(({ path }) => path)), waiting)).split('\n')
-  const needs = new Map<string, number>()
-  for (const [at, { item }] of large.entries()) {
-    const [disk = '', blocks, blockBytes, present] = lines[at]?.split(' ') ?? []
-    const needed =
-      (needs.get(disk) ?? 0) + Math.max((measurements.get(sourceKey(item))?.bytes ?? 0) - Number(present), 0)
-    const free = Number(blocks) * Number(blockBytes)
-    needs.set(disk, needed)
-    if (needed > free)
-      throw failedPrecondition(
-        'migrate-space',
-        `the new node of ${item.source} needs ${formatSize(needed)}, but has only ${formatSize(free)} free`,
-      )
-  }
-}
-
-const EXAMPLES = 3
-
-/** Returns a sentence for each copy in which files have changed since the time of its node. */
-export async function describeWrites(
-  helpers: Helpers,
-  data: readonly DataItem[],
-  clocks: Readonly<Record<string, string>>,
-  waiting: Waiting,
-): Promise<readonly string[]> {
-  const script = String.raw`find "$1" -newerct "@$2" -printf '%y %P\n' | sort -k 1,1r -k 2 | cut -c 3- | sed 's,^$,.,'`
-  const writers = await startWriters(helpers, data)
-  const sentences: string[] = []
-  for (const [at, item] of data.entries()) {
-    const command = bash(script, writtenPath(item, `/data/${at}`), clocks[item.to] ?? '0')
-    const paths = String(await run(shellOf(writers, item.to), command, waiting))
-      .split('\n')
-      .filter(Boolean)
-    if (paths.length > 0)
-      sentences.push(
-        `${item.target}: ${paths.length} files and folders have changed, such as ${paths.slice(0, EXAMPLES).join(', ')}`,
-      )
-  }
-  return sentences
 }

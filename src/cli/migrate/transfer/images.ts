@@ -8,12 +8,17 @@ import { createHelperService } from './helpers.ts'
 import { containerOf, type NewService, type OldService } from '../model.ts'
 import type { DockerSource } from '../docker/source.ts'
 
-export interface ImageChoice {
-  /** With its digest, if it comes from a registry. */
-  readonly reference: string
-  readonly copy?: { readonly node: string; readonly id: string; readonly bytes: number }
-  readonly isMissing?: boolean
-}
+export type ImageChoice =
+  /** `reference` has the digest, if Docker knows it. */
+  | { readonly kind: 'registry'; readonly reference: string }
+  | {
+      readonly kind: 'copy'
+      readonly reference: string
+      readonly node: string
+      readonly id: string
+      readonly bytes: number
+    }
+  | { readonly kind: 'missing'; readonly reference: string }
 
 export interface ImageAccess {
   readonly source: DockerSource
@@ -29,10 +34,8 @@ const NO_PROGRAM = '/essaim-migration-runs-nothing'
 
 const repositoryOf = (image: string): string => taggedImage(image.replace(/@.*/, '')).replace(/:[^:/]*$/, '')
 
-export async function chooseImage(
-  { source, target, loginOf }: ImageAccess,
-  { spec, tasks }: OldService,
-): Promise<ImageChoice> {
+export async function chooseImage(access: ImageAccess, { spec, tasks }: OldService): Promise<ImageChoice> {
+  const { source } = access
   const written = containerOf(spec).Image ?? ''
   // Compose names an image by its id once its tag has gone to another.
   const name = /^sha256:/.test(written) ? `${spec.Name?.toLowerCase()}:latest` : taggedImage(written.replace(/@.*/, ''))
@@ -44,27 +47,33 @@ export async function chooseImage(
   const pulled = local?.RepoDigests.find((each) => repositoryOf(each) === repositoryOf(name))
   const pinned = written.includes('@') ? written : pulled?.replace(/.*@/, () => `${name}@`)
   const reference = pinned ?? name
-  const options = { headers: loginOf(name), signal: AbortSignal.timeout(REGISTRY_TIMEOUT_MS) }
-  const isInRegistry = (): Promise<boolean> =>
-    target.json('GET', `/distribution/${reference}/json`, options).then(
-      () => true,
-      () => false,
-    )
-  if ((pinned !== undefined || local === undefined) && (await isInRegistry())) return { reference }
-  return local ? { reference: name, copy: { node, id: local.Id, bytes: local.Size } } : { reference, isMissing: true }
+  // A tag in the registry may stand for another version than Docker's.
+  const isExact = pinned !== undefined || local === undefined
+  if (isExact && (await isInRegistry(access, reference))) return { kind: 'registry', reference }
+  if (local === undefined) return { kind: 'missing', reference }
+  return { kind: 'copy', reference: name, node, id: local.Id, bytes: local.Size }
+}
+
+function isInRegistry({ target, loginOf }: ImageAccess, reference: string): Promise<boolean> {
+  const options = { headers: loginOf(reference), signal: AbortSignal.timeout(REGISTRY_TIMEOUT_MS) }
+  return target.json('GET', `/distribution/${reference}/json`, options).then(
+    () => true,
+    () => false,
+  )
 }
 
 /** Loads the image on the manager, from which the other nodes fetch it. Returns its name with the digest. */
 export async function copyImage(
   { source, target }: ImageAccess,
-  { reference, copy }: ImageChoice,
+  image: ImageChoice,
   signal: AbortSignal,
 ): Promise<string> {
-  if (copy === undefined) return reference
+  const { reference } = image
+  if (image.kind !== 'copy') return reference
   const inspect = (name: string): Promise<ImageInspect> => target.json('GET', `/images/${name}/json`)
-  let loaded = copy.id
+  let loaded = image.id
   if ((await inspect(loaded).catch(unlessMissing)) === undefined) {
-    const stream = await source.engine(copy.node).raw('GET', `/images/${copy.id}/get`, { signal })
+    const stream = await source.engine(image.node).raw('GET', `/images/${image.id}/get`, { signal })
     const report = await finish(target.messages('POST', '/images/load', { stream, query: { quiet: true }, signal }))
     // With containerd's store, Docker has other ids.
     loaded = /^Loaded image.*: (\S+)/m.exec(report)?.[1] ?? loaded
