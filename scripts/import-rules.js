@@ -45,6 +45,7 @@ const SIBLINGS = {
       'shared/causes',
       'shared/syntax',
       'shared/compose',
+      'shared/http-routes',
       'stacks/file-trees',
       'machines/scripts.ts',
       'machines/preflight',

@@ -4182,6 +4182,7 @@ components:
         - key-expiry
         - alert-undelivered
         - maintenance
+        - move-unfinished
     ProblemSubject:
       type: object
       properties:

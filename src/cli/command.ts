@@ -58,6 +58,11 @@ export interface CommandSpec {
   readonly knownAs?: readonly string[]
   /** True when options end at the first argument, because the rest belongs to the container. */
   readonly passThrough?: boolean
+  /**
+   * True if the command must not end in the middle of its work. Every signal that asks it to end, and the loss of its
+   * output, then only abort `Cli.signal`.
+   */
+  readonly endsByItself?: boolean
   readonly hidden?: boolean
   /** Key in config.json of the user's default for `--format`. */
   readonly configuredFormat?: ConfiguredFormat

@@ -11,13 +11,13 @@ function describeCluster(cli: Cli): string {
   return context === DEFAULT_CONTEXT ? url : `${context} (${url})`
 }
 
-/** Asks a question on standard output. Returns true only for `y`. The end of the input means no. */
+/** Asks a question on standard output. Returns true only for `y`. The end of the input and Ctrl-C mean no. */
 export async function confirmed(cli: Cli, question: string): Promise<boolean> {
-  const { stdin, stdout } = cli
+  const { stdin, stdout, signal } = cli
   // A person may have another cluster in mind. Scripts get the same text as from docker.
   if (stdin.isTTY) stdout.write(`Cluster: ${describeCluster(cli)}\n`)
   stdout.write(`${question} [y/N] `)
-  const lines = createInterface({ input: stdin })
+  const lines = createInterface({ input: stdin, signal })
   try {
     for await (const line of lines) return line.trim().toLowerCase() === 'y'
     return false

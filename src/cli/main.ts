@@ -176,7 +176,9 @@ interface Reading {
 
 async function perform({ command, options, args }: Reading, globals: OptionValues, located: Located): Promise<number> {
   const interrupt = new AbortController()
-  process.once('SIGINT', () => interrupt.abort(new Error('interrupted')))
+  const abort = (): void => interrupt.abort(new Error('interrupted'))
+  if (command.endsByItself) catchEveryEnd(abort)
+  else process.once('SIGINT', abort)
   const fault = configFault((globals['config'] as string | undefined) ?? defaultConfigDir(process.env))
   if (fault !== undefined) process.stderr.write(`WARNING: ${fault}\n`)
   report = (error) => failed(error, interrupt.signal, located, globals['debug'] === true)
@@ -186,6 +188,13 @@ async function perform({ command, options, args }: Reading, globals: OptionValue
   } catch (error) {
     return report(error)
   }
+}
+
+/** See `CommandSpec.endsByItself`. */
+function catchEveryEnd(abort: () => void): void {
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT']) process.on(signal, abort)
+  process.stdout.off('error', endWithReader).on('error', abort)
+  process.stderr.on('error', abort)
 }
 
 function withConfiguredFormat(
@@ -239,11 +248,13 @@ function withShortName(message: string, { spec }: Located): string {
   })
 }
 
-process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+function endWithReader(error: NodeJS.ErrnoException): void {
   // The reader closed the pipe, as in `essaim ps | head`.
   if (error.code === 'EPIPE') process.exit(0)
   throw error
-})
+}
+
+process.stdout.on('error', endWithReader)
 
 // Such as the error of a stream that nobody reads any more. `--debug` prints its stack trace.
 process.on('uncaughtException', (error) => process.exit(report(error)))

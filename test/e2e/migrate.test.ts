@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { listInspectedFields } from '../../src/cli/migrate/docker/container-fields.ts'
+import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { dockerVolume, Laptop, startDockerd } from '../kit/docker-hosts.ts'
 
@@ -50,6 +52,10 @@ test('a service moves with its image, its secret and what it writes when it stop
   )
   await eventually('the task', async () => readFileSync(join(dockerVolume(old, 'notes'), 'last'), 'utf8') === '')
   await eventually('its report', async () => (await old.docker('service', 'ls', '--format', '{{.Replicas}}')) === '1/1')
+  for (const id of (await old.docker('ps', '-q')).split('\n')) {
+    const fields = listInspectedFields((await old.api('GET', `/containers/${id}/json`)).body as ContainerInspect)
+    assert.deepEqual(fields.filter(({ row }) => row === undefined), [], 'each field of dockerd needs a row')
+  }
   await new Laptop(cluster).succeed(`essaim migrate --from unix://${old.socket} notes`)
   assert.equal(await m1.docker('exec', 'notes.1', 'cat', '/data/last', '/run/secrets/key'), 'stopped\nhush')
   assert.equal(await old.docker('ps', '-q'), '')

@@ -36,7 +36,8 @@ services:
     entrypoint: [sh, -c, sleep 1d]
     stop_signal: SIGKILL
     healthcheck: { disable: true }
-    command: [--providers.file.directory=/etc/traefik/dynamic, --certificatesresolvers.le.acme.storage=/acme.json]
+    ports: ['127.0.0.1:80:80']
+    command: [--providers.docker, --providers.file.directory=/etc/traefik/dynamic, --certificatesresolvers.le.acme.storage=/acme.json]
     volumes: ['/mnt/site/dynamic:/etc/traefik/dynamic:ro', '/mnt/site/acme.json:/acme.json']
   web:
     image: box:1
@@ -185,7 +186,10 @@ test('a Compose host moves with its folders, and with the settings and certifica
     (await laptop.run('essaim migrate --from old')).stdout,
     /\/mnt\/site\/www on old is copied only with --host-folders/,
   )
-  await laptop.succeed('essaim migrate --from old --host-folders')
+  const refused = await laptop.run('essaim migrate --from old --host-folders --yes')
+  assert.equal(refused.status, 1)
+  assert.match(refused.stdout, /site_proxy takes HTTP only at 127.0.0.1:80.*--confirm site_proxy.ports/)
+  await laptop.succeed('essaim migrate --from old --host-folders --confirm site_proxy.ports')
   const resolve = ['--resolve', `site.example.org:443:${m1.address}`]
   assert.match(
     await cluster.curl('https://site.example.org/', '--include', '--cacert', certificate, ...resolve),

@@ -8,7 +8,9 @@ const migrate: CommandSpec = {
   name: 'migrate',
   arguments: '[stack...]',
   help: 'Move stacks and Compose projects with their data from Docker to this cluster',
+  endsByItself: true,
   options: [
+    { flags: '--confirm <id>', list: true, help: 'Accept a difference that the plan names; --yes does not' },
     { flags: '--dry-run', help: 'Only show what would move, and what cannot' },
     {
       flags: '--from <url>',
@@ -37,6 +39,7 @@ const migrate: CommandSpec = {
     const options = {
       from: list('from'),
       nodePairs: list('node'),
+      confirmed: list('confirm'),
       kept: list('keep'),
       copiesFolders: flags['hostFolders'] === true,
       isDryRun: flags['dryRun'] === true,

@@ -3,6 +3,7 @@ import type { ContainerInspect, ContainerSummary, Mount, RestartPolicy } from '.
 import type { ContainerSpec, SecretSpec, ServiceSpec } from '../../shared/api-types/swarm.ts'
 import type { Volume } from '../../shared/api-types/volumes.ts'
 import type { Tree } from '../../shared/compose/values.ts'
+import { wantsRoutes } from '../../shared/http-routes/index.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -39,7 +40,9 @@ export type Original = { readonly name: string; readonly nodes: readonly string[
       readonly kind: 'compose'
       readonly project: string
       readonly service: string
-      readonly containers: readonly { readonly id: string; readonly policy: RestartPolicy; readonly ran: boolean }[]
+      readonly containers: readonly OldContainer[]
+      /** Missing in the journals of earlier versions. */
+      readonly dependencies?: readonly OldDependency[]
     }
 )
 
@@ -52,8 +55,32 @@ export interface OldService {
   /** Those that run. Without any, the newest of each slot. */
   readonly tasks: readonly OldTask[]
   readonly original: Original
-  /** Why it cannot move. */
-  readonly problems: readonly string[]
+  readonly differences: readonly MoveDifference[]
+}
+
+/** Something about a service or a network that the new cluster would not have. */
+export type MoveDifference =
+  | { readonly kind: 'note' | 'refusal'; readonly text: string }
+  /** The user can accept it with `--confirm NAME.KEY`. */
+  | { readonly kind: 'question'; readonly key: string; readonly text: string }
+
+/** An entry of `depends_on`. */
+export interface OldDependency {
+  /** The full name of the service. */
+  readonly name: string
+  readonly mustBeHealthy: boolean
+}
+
+export interface OldContainer {
+  readonly id: string
+  readonly policy: RestartPolicy
+  readonly ran: boolean
+}
+
+export interface OldNetwork {
+  /** The request that creates it in the new cluster. */
+  readonly request: Tree
+  readonly differences: readonly MoveDifference[]
 }
 
 export interface OldFile {
@@ -65,8 +92,8 @@ export interface OldFile {
 export interface DockerSurvey {
   readonly nodes: readonly OldNode[]
   readonly services: readonly OldService[]
-  /** The request that creates each network, by its name. */
-  readonly networks: ReadonlyMap<string, Tree>
+  /** By name. */
+  readonly networks: ReadonlyMap<string, OldNetwork>
   readonly files: readonly OldFile[]
 }
 
@@ -141,8 +168,7 @@ export const withConstraints = (spec: ServiceSpec, more: readonly string[]): Ser
 export const isTraefik = ({ spec }: Pick<OldService, 'spec'>): boolean =>
   /(^|\/)traefik(:|@|$)/.test(containerOf(spec).Image ?? '')
 export const hasRoutes = ({ spec }: Pick<OldService, 'spec'>): boolean =>
-  Object.keys(spec.Labels ?? {}).some((key) => /^traefik\..*\.rule$/i.test(key)) ||
-  spec.Labels?.['traefik.enable'] === 'true'
+  wantsRoutes(spec.Labels ?? {})
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project'
 export const COMPOSE_SERVICE = 'com.docker.compose.service'

@@ -11,10 +11,10 @@ import { Journal } from './cluster/journal.ts'
 import type { MigrationInput } from './plan/input.ts'
 import { clusterIdOf, DockerSource } from './docker/source.ts'
 
-export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesFolders' | 'kept'> {
+export interface MigrateOptions extends Pick<MigrationInput, 'nodePairs' | 'copiesFolders' | 'kept' | 'confirmed'> {
   readonly from: readonly string[]
   readonly isDryRun: boolean
-  /** Whether the user has agreed to all questions. */
+  /** Whether to move or go back without asking. */
   readonly agrees: boolean
   readonly sendsLogins: boolean
   readonly timeoutMs: number
@@ -27,6 +27,11 @@ export interface MigrationSession extends ImageAccess {
   readonly journal: Journal
   readonly waiting: Waiting
   readonly say: (...lines: readonly string[]) => void
+}
+
+/** Returns the session for work that must be completed even after Ctrl-C. */
+export function ignoringInterrupts(session: MigrationSession): MigrationSession {
+  return { ...session, waiting: { ...session.waiting, signal: new AbortController().signal } }
 }
 
 /** Runs `work` with the lock, and removes the helpers afterwards. */

@@ -2,16 +2,17 @@
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import { awaitHealth } from './cluster/health.ts'
 import type { Migration } from './cluster/journal.ts'
-import { readDestination } from './cluster/objects.ts'
+import { listServices, readDestination } from './cluster/objects.ts'
 import { toClosed, writeServices } from './cluster/services.ts'
 import { takeSurvey } from './docker/survey.ts'
 import { findRunning, stopOld } from './docker/switching.ts'
 import { reportProgress, type FilledCluster } from './fill.ts'
-import { targetKey, type MigrationPlan, type OldService } from './model.ts'
+import { targetKey, type MigrationPlan, type NewService, type OldService, type Original } from './model.ts'
 import { planMigration } from './plan/index.ts'
 import type { Destination } from './plan/input.ts'
+import { dependenciesOf, toStartOrder, toStopOrder } from './plan/order.ts'
 import type { PreparedMigration } from './prepare.ts'
-import type { MigrationSession } from './session.ts'
+import { ignoringInterrupts, type MigrationSession } from './session.ts'
 import type { Copier } from './transfer/copy.ts'
 import { describeReturn, goBack, undoCommand } from './undo.ts'
 
@@ -33,6 +34,7 @@ export async function switchOver(
   const { names, leaving, data } = await planAgain(session, preparation)
   const originals = leaving.filter(needsStop).map(({ original }) => original)
   const migration: Migration = { names, phase: 'switching', originals, services, data, http, clocks: {}, removed: [] }
+  waiting.signal.throwIfAborted()
   await journal.record(names, migration)
   const stoppedMs = waiting.now()
   const clocks = await startClosed(session, migration, copier, input.destination).catch((cause: unknown) =>
@@ -86,7 +88,7 @@ async function startClosed(
   const { source, target, waiting, say } = session
   const { originals, services, data } = migration
   say('Stop the old tasks')
-  await stopOld(source, originals, waiting)
+  for (const group of toStopOrder(originals, services)) await stopOld(source, group, waiting)
   if (data.length > 0) say('Copy the rest')
   await copier.pass(false, reportProgress(session))
   const [writer, clocks] = await Promise.all([findRunning(source, originals, data), copier.readClocks()])
@@ -94,10 +96,29 @@ async function startClosed(
   const closed = services.flatMap((service) => toClosed(service, destination) ?? [])
   if (closed.length === services.length) {
     say('Start the new tasks, without ports and routes')
-    await writeServices(session, closed)
+    await writeInOrder(session, closed, originals)
     await awaitHealth(target, closed, CLOSED_STABLE_MS, waiting)
   }
+  waiting.signal.throwIfAborted()
   return clocks
+}
+
+/** Creates each service when those that it depends on are healthy. Services that exist are opened all at once. */
+async function writeInOrder(session: MigrationSession, services: readonly NewService[], originals: readonly Original[]): Promise<void> {
+  const { target, waiting } = session
+  const existing = (await listServices(target)).map(({ Spec }) => Spec.Name)
+  const missing = services.filter(({ spec }) => !existing.includes(spec.Name))
+  const needed = originals.flatMap(dependenciesOf).map(({ name }) => name)
+  const created: NewService[] = []
+  for (const group of toStartOrder(originals).slice(0, -1)) {
+    const members = missing.filter(({ spec }) => group.some(({ name }) => name === spec.Name))
+    await writeServices(session, members)
+    created.push(...members)
+    const dependencies = members.filter(({ spec }) => needed.includes(spec.Name))
+    await awaitHealth(target, dependencies, 0, waiting)
+  }
+  const rest = services.filter((service) => !created.includes(service))
+  await writeServices(session, rest)
 }
 
 /**
@@ -121,8 +142,9 @@ export async function openToClients(
     const owned = journal.entries.owned.filter((key) => !data.map(targetKey).includes(key))
     await journal.record(names, migration, owned)
     say('Open the ports and routes')
-    if (http) await target.json('POST', '/http/enable', { body: http })
-    await writeServices(session, services)
+    if (http) await target.call('POST /http/enable', { body: http })
+    // Only this side can serve now, so an interrupt waits until it has all its services.
+    await writeInOrder(ignoringInterrupts(session), services, originals)
     const upMs = await awaitHealth(target, services, OPEN_STABLE_MS, waiting)
     await journal.record(names, { ...migration, phase: 'moved' })
     const pause = stoppedMs === undefined ? '' : `, after a pause of ${((upMs - stoppedMs) / 1_000).toFixed(1)} s`

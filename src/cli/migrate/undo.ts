@@ -1,7 +1,6 @@
 /** Returns to Docker: removes the new services, and starts the old ones on the data that they have left. */
 import type { Service } from '../../shared/api-types/swarm.ts'
-import type { SwarmVolume } from '../../shared/api-types/volumes.ts'
-import { failedPrecondition, messageOf, notFound } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
 import { confirmed } from '../confirm.ts'
@@ -11,11 +10,13 @@ import { removeServices } from './cluster/services.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
 import { listServices } from './cluster/objects.ts'
 import { listRestarted, requireOld, startOld } from './docker/switching.ts'
-import type { MigrationSession } from './session.ts'
+import { toStopOrder } from './plan/order.ts'
+import { ignoringInterrupts, type MigrationSession } from './session.ts'
 import { describeWrites } from './transfer/measure.ts'
 
 /** A short time limit for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
+const MAX_ATTEMPTS = 4
 
 /** Users paste this into a shell, and the name of a stack is any label in Docker. */
 export const undoCommand = ({ options }: MigrationSession, names: readonly string[]): string =>
@@ -107,7 +108,7 @@ async function listWrites(
   { target, helpers, waiting }: MigrationSession,
   { data, clocks }: Migration,
 ): Promise<readonly string[]> {
-  const volumes = await target.json<SwarmVolume[]>('GET', '/swarm/volumes')
+  const volumes = await target.call('GET /swarm/volumes')
   const isInPlace = ({ kind, target: name, to }: DataItem): boolean =>
     kind === 'folder' || volumes.some(({ Name, NodeID }) => Name === name && NodeID === to)
   const describeAllChanges = ({ target: name, to }: DataItem): string =>
@@ -143,34 +144,63 @@ export function describeReturn(migration: Migration): string {
 const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =>
   `${item.target}: Docker's next task gets an empty volume in its place. The old files are in the volume ${item.source} on ${source.hostname(item.from)}, until Docker removes the stopped container`
 
-/** Continues after an interrupt signal, because neither side serves meanwhile. */
+/**
+ * Removes the new services, and starts the old ones. Continues after an interrupt, because neither side serves meanwhile.
+ *
+ * @throws failed-precondition `migrate-undo`, also if a container does not keep running in Docker
+ */
 export async function goBack(session: MigrationSession, migration: Migration): Promise<void> {
-  const { source, target, journal, say } = session
-  const { names, originals, data, http } = migration
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
-  const waiting = { ...session.waiting, timeoutMs, signal: new AbortController().signal }
-  try {
-    const own = selectServices(migration, await listServices(target))
-    const removed = [...new Set([...migration.removed, ...own.map(({ ID }) => ID)])]
-    await journal.record(names, { ...migration, phase: 'undoing', removed })
-    if (own.length > 0) say(`Remove ${own.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)
-    await removeServices(target, removed, waiting)
-    // On the same machines, Traefik needs its ports back.
-    if (http && journal.entries.migrations.length === 1 && (await listServices(target)).length === 0)
-      await target.json('POST', '/http/disable')
-    say('Start the old tasks')
-    await startOld(source, originals, waiting)
-    const unnamed = listUnnamed(migration)
-    say(...unnamed.map((item) => `WARNING: ${describeUnnamed(session, item)}`))
-    // The next run would replace these copies with the empty volumes.
-    const owned = [...journal.entries.owned, ...data.map(targetKey)].filter(
-      (key) => !unnamed.map(targetKey).includes(key),
-    )
-    await journal.record(names, undefined, owned)
-  } catch (error) {
-    const advice = `Neither side may be serving. Try again with: ${undoCommand(session, names)}`
-    throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(error)}\n${advice}`, {
-      cause: error,
-    })
+  const patient = ignoringInterrupts({ ...session, waiting: { ...session.waiting, timeoutMs } })
+  const failures = await withRetries(() => switchBack(patient, migration)).catch((cause: unknown) => {
+    const advice = `Neither side may be serving. Try again with: ${undoCommand(session, migration.names)}`
+    throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
+  })
+  if (failures.length > 0)
+    throw failedPrecondition('migrate-undo', `${migration.names.join(', ')} is back in Docker, but does not run properly:\n${failures.join('\n')}`)
+}
+
+/** Each Ctrl-C also ends the ssh processes, and with them the requests that they carry. */
+async function withRetries<T>(work: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await work()
+    } catch (error) {
+      if (attempt === MAX_ATTEMPTS || hasCode(error, 'migrate-timeout')) throw error
+    }
   }
+}
+
+/** Can be repeated. Returns a sentence for each container that does not keep running. */
+async function switchBack(session: MigrationSession, migration: Migration): Promise<readonly string[]> {
+  const { source, helpers, journal, waiting, say } = session
+  const { names, originals, data } = migration
+  await helpers.regainLock()
+  await journal.reload()
+  await removeNewSide(session, journal.entries.migrations.find((each) => each.names[0] === names[0]) ?? migration)
+  say('Start the old tasks')
+  const failures = await startOld(source, originals, waiting)
+  const unnamed = listUnnamed(migration)
+  say(...unnamed.map((item) => `WARNING: ${describeUnnamed(session, item)}`))
+  // The next run would replace these copies with the empty volumes.
+  const protectedKeys = unnamed.map(targetKey)
+  const owned = [...journal.entries.owned, ...data.map(targetKey)].filter((key) => !protectedKeys.includes(key))
+  await journal.record(names, undefined, owned)
+  return failures
+}
+
+async function removeNewSide({ target, journal, waiting, say }: MigrationSession, migration: Migration): Promise<void> {
+  const services = selectServices(migration, await listServices(target))
+  const removed = [...new Set([...migration.removed, ...services.map(({ ID }) => ID)])]
+  await journal.record(migration.names, { ...migration, phase: 'undoing', removed })
+  if (services.length > 0) say(`Remove ${services.map(({ Spec }) => Spec.Name).join(', ')} from the new cluster`)
+  // The order matters for data that both sides share, such as host folders on the same machine.
+  for (const group of toStopOrder(migration.originals, migration.services)) {
+    const ids = services.filter(({ Spec }) => group.some(({ name }) => name === Spec.Name)).map(({ ID }) => ID)
+    await removeServices(target, ids, waiting)
+  }
+  await removeServices(target, removed, waiting)
+  // On the same machines, Traefik needs its ports back.
+  const isClusterEmpty = journal.entries.migrations.length === 1 && (await listServices(target)).length === 0
+  if (migration.http && isClusterEmpty) await target.call('POST /http/disable')
 }

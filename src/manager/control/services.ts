@@ -37,6 +37,7 @@ import { checkBackupLabels } from '../backup/index.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { authorOf, recordAuthors } from './authors.ts'
 import { withInheritedDatabase } from '../volumes/index.ts'
+import { keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
@@ -154,12 +155,13 @@ export function changeService(
   change: SpecChange,
 ): readonly string[] {
   const { atMs } = change
-  const next = request.rollback ? rolledBack(view, service, atMs) : withNewSpec(view, service, request, atMs)
+  const kept = request.spec && keepMigratedData(service.spec, request.spec)
+  const next = request.rollback ? rolledBack(view, service, atMs) : withNewSpec(view, service, { ...request, spec: kept?.spec }, atMs)
   requireIngress(view, next)
   checkHttpPorts(view, next)
   const warnings = request.rollback
     ? []
-    : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
+    : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next), ...(kept?.warnings ?? [])]
   const permitted = withEmptyStart(view, withNeededSharing(view, next))
   const updated = withNextIteration(withStatuses(permitted, atMs), atMs)
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)

@@ -16,7 +16,7 @@ import type { Random } from '../../shared/base/random.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import {
   describeOpen,
-  findProblems,
+  findProblems, isUnfinishedJournal,
   type GitFacts,
   type MissingBuilder,
   type StatusFacts,
@@ -144,6 +144,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     repositories: listGitFacts?.(view) ?? [],
     missingBuilders: listMissingBuilders?.(view) ?? [],
     maintenance: view.cluster()?.maintenance,
+    unfinishedJournals: [...view.list('config')].filter(isUnfinishedJournal),
     routeConflicts: findRouteConflicts(view),
     certificates: hasIngress ? certificateStates(view, dateMs) : [],
     keys: listKeys(view),

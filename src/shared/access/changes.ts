@@ -3,6 +3,7 @@ import { NetworkSpec, Placement, ReleaseState, type StoredUser } from '../../../
 import type { Config, Network, Service, ServiceSpec, StackVariables, Volume } from '../../../proto/gen/objects.ts'
 import { stackOfVariables } from '../api-types/git.ts'
 import { ownerOf } from '../base/stack-labels.ts'
+import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../base/migration-labels.ts'
 import { CONFINED_LABEL } from '../http-routes/index.ts'
 import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
 import { judgeVolumeCount, volumesOf } from './limits.ts'
@@ -98,10 +99,19 @@ function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Netwo
 
 /** The labels of docs/guides that act only on the service itself. */
 const SERVICE_LABELS =
-  /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined|shared)|volume\.move|backup(\.(exclude|max-pause|max-silence|test|dump|dump-volume|restore))?)$/
+  /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined|shared)|migration\.(constraints|volumes)|volume\.move|backup(\.(exclude|max-pause|max-silence|test|dump|dump-volume|restore))?)$/
 const KEEP_LABEL = 'essaim.backup.keep'
 /** With these, a stolen key could delete the old backups within minutes. A deployer must leave them as they are. */
 const RETENTION_LABELS = [KEEP_LABEL, 'essaim.backup.schedule']
+
+/** What these labels list outlasts an admin's deployment. So a deployer may shorten the lists, but not add to them. */
+function judgeAdditions({ user }: Deployer, before: Service | undefined, after: Service): void {
+  for (const label of [ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL]) {
+    const allowed = new Set(before?.spec?.annotations?.labels[label]?.split(','))
+    const listed = new Set(after.spec?.annotations?.labels[label]?.split(','))
+    if (!listed.isSubsetOf(allowed)) throw refusal(user, 'Labels', `set the label ${label}`, { advice: 'remove it' })
+  }
+}
 
 function judgeService(deployer: Deployer, stack: string, before: Service | undefined, after: Service): void {
   const { spec } = after
@@ -117,6 +127,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   judgeFileSize(deployer, after)
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
   judgeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
+  judgeAdditions(deployer, before, after)
   const changed = RETENTION_LABELS.find(
     (key) => spec.annotations?.labels[key] !== before?.spec?.annotations?.labels[key],
   )

@@ -90,6 +90,11 @@ const BRIDGE_OPTION = 'com.docker.network.bridge.'
 /** Options of a bridge that an overlay network has anyway, or that only name the device. */
 const HARMLESS_OPTION = /^(name=|enable_(icc|ip_masquerade)=(true|1)$|host_binding_ipv4=0\.0\.0\.0$)/
 
+/** Returns whether an option of a network has an effect that an overlay cannot have. */
+export function needsBridge(option: string, value: string): boolean {
+  return option.startsWith(BRIDGE_OPTION) && !HARMLESS_OPTION.test(`${option.slice(BRIDGE_OPTION.length)}=${value}`)
+}
+
 /** Returns the project's networks. A bridge connects all containers of a project, which takes an overlay in a cluster. */
 export function toClusterNetworks(conversion: Conversion, existing: RunningStack['networks']): Tree {
   const { file, services, stack, refuse, warn } = conversion
@@ -109,7 +114,7 @@ export function toClusterNetworks(conversion: Conversion, existing: RunningStack
     if ((network['driver'] ?? 'bridge') !== 'bridge') return network
     const options = Object.entries(parseLabels(network['driver_opts']))
     for (const [option, value] of options) {
-      if (option.startsWith(BRIDGE_OPTION) && !HARMLESS_OPTION.test(`${option.slice(BRIDGE_OPTION.length)}=${value}`))
+      if (needsBridge(option, value))
         refuse(
           `${place}.driver_opts.${option}`,
           'an overlay network does not have this option; remove it, and restrict access with internal: true or the address of a port',

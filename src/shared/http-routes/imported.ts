@@ -5,7 +5,7 @@
  * service. So it passes through the same checks as all labels. The keys of one middleware, router or entry point form
  * an item, which is replaced and removed as a whole.
  */
-import { HttpService } from '../../../proto/gen/dispatcher.ts'
+import type { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { badLabel, LabelTree, type Labels } from './label-tree.ts'
 import { readImported } from './labels.ts'
 import { linkRoutes } from './link.ts'
@@ -63,7 +63,7 @@ export function itemOf(key: string): string | undefined {
 }
 
 export const importedService = (labels: Labels): HttpService =>
-  HttpService.create({ id: IMPORTED_ID, name: IMPORTED_ID, labels })
+  ({ id: IMPORTED_ID, name: IMPORTED_ID, labels, ports: [], userFiles: {}, autoscaled: false, scalesToZero: false })
 
 /**
  * Adds a configuration to the stored one. Its items replace those with the same names.

@@ -3,6 +3,7 @@ import type { BackupItem } from '../../../proto/gen/backup.ts'
 import type {
   BackupSettings,
   CertificateState,
+  Config,
   GitBranch,
   Maintenance,
   Network,
@@ -39,6 +40,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly repositories?: readonly GitFacts[]
   readonly missingBuilders?: readonly MissingBuilder[]
   readonly maintenance?: Maintenance | undefined
+  /** The journals of `essaim migrate` that have a move in progress. */
+  readonly unfinishedJournals?: readonly Config[]
   readonly routeConflicts: readonly RouteConflict[]
   /** Empty while the HTTP ingress is off. */
   readonly certificates: readonly CertificateState[]

@@ -15,6 +15,7 @@ import { findGitProblem } from './git.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findKeyProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
+import { findUnfinishedMoves } from './migrations.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findReleaseProblems, withRecentRelease } from './releases.ts'
@@ -27,6 +28,7 @@ export type { Competitor, GitFacts, MissingBuilder, RouteConflict } from './fact
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { describeMaintenance, describeOpen } from './maintenance.ts'
+export { isUnfinishedJournal } from './migrations.ts'
 export { parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
 
@@ -43,6 +45,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findBuilderProblems(facts),
     ...findMaintenanceProblem(facts),
+    ...findUnfinishedMoves(facts),
     ...findOverlaps(facts),
     ...findVolumeProblems(facts),
     ...findBackupProblems(facts.backups),

@@ -50,7 +50,7 @@ function service(
     stack: name,
     spec,
     tasks,
-    problems: [],
+    differences: [],
     original: { kind: 'swarm', id: name, name, spec, nodes, running: nodes.length },
   }
 }
@@ -71,7 +71,7 @@ function plan(
         ...machine(id, { engineLabels: { zone: id } }),
         found: { volumes: VOLUMES, running: [] },
       })),
-      ...{ services, networks: new Map([['back', { Driver: 'overlay' }]]), files: [] },
+      ...{ services, networks: new Map([['back', { request: { Driver: 'overlay' }, differences: [] }]]), files: [] },
     },
     destination: {
       nodes: ['new1', 'new2', 'new3'].slice(0, nodes).map((id) => machine(id)),
@@ -80,7 +80,7 @@ function plan(
       networks: [],
       files: [],
     },
-    ...{ names: [], moved: [], owned: [], nodePairs: [], copiesFolders: true, kept: [], ...input },
+    ...{ names: [], moved: [], owned: [], nodePairs: [], copiesFolders: true, kept: [], confirmed: [], ...input },
   })
 }
 
@@ -269,3 +269,59 @@ test('the plan names a copy of an earlier run that it overwrites', () => {
   assert.deepEqual(problems, [])
   assert.match(notes.join(), /the volume a of an earlier run is overwritten/)
 })
+
+const RULE = { 'traefik.http.routers.web.rule': 'Host(`a.example`)', 'traefik.http.services.web.loadbalancer.server.port': '80' }
+
+interface Site {
+  readonly labels?: Readonly<Record<string, string>>
+  readonly values?: Readonly<Record<string, string>>
+  readonly ports?: NonNullable<ServiceSpec['EndpointSpec']>['Ports']
+  readonly network?: string
+  readonly confirmed?: readonly string[]
+}
+
+function listSiteProblems({ labels, values, ports = [{ TargetPort: 80, PublishedPort: 80 }], network = 'back', confirmed = [] }: Site): string {
+  const proxy = service('proxy', ['old1'], { ContainerSpec: { Image: 'traefik:v3' }, Networks: [{ Target: network }] })
+  const web = onBack('web')
+  const services = [
+    { ...proxy, spec: { ...proxy.spec, EndpointSpec: { Ports: ports } } },
+    { ...web, spec: { ...web.spec, Labels: { ...RULE, ...labels } } },
+  ]
+  const traefik = { name: 'proxy', values: { 'providers.swarm': 'true', ...values } }
+  const routing = { traefik, isIngressEnabled: false, ingressPorts: { http: 80, https: 443 }, importedMiddlewares: ['old'] }
+  return plan(services, { routing, confirmed }).problems.join('\n')
+}
+
+test('sites move without a question only if a stranger has reached them on port 80 before', () => {
+  const host = fc.constantFrom('', '127.0.0.1', '10.8.0.1')
+  const port = fc.constantFrom(80, 8080)
+  const ports = fc.array(fc.record({ HostIP: host, PublishedPort: port, TargetPort: port }), { maxLength: 2 })
+  const sketches = fc.record({ host, port, ports, name: fc.constantFrom('web', 'vpn'), network: fc.constantFrom('back', 'host') })
+  fc.assert(
+    fc.property(sketches, (sketch) => {
+      const site = { ...sketch, values: { [`entrypoints.${sketch.name}.address`]: `${sketch.host}:${sketch.port}` } }
+      const publicPorts = sketch.ports.filter(({ HostIP, PublishedPort }) => HostIP === '' && PublishedPort === 80)
+      const reached = sketch.network === 'host' ? [80] : publicPorts.map(({ TargetPort }) => TargetPort)
+      const wasOpen = sketch.host === '' && reached.includes(sketch.port)
+      assert.match(listSiteProblems(site), wasOpen ? /^$/ : /whole network; to accept that, add --confirm proxy.ports$/)
+      assert.equal(listSiteProblems({ ...site, confirmed: ['proxy.ports'] }), '')
+    }),
+    { numRuns: 300 },
+  )
+})
+
+const guardedBy = (option: string, value: string): Site => ({
+  labels: { 'traefik.http.routers.web.middlewares': 'guard', [`traefik.http.middlewares.guard.${option}`]: value },
+})
+const SITES: Readonly<Record<string, readonly [Site, RegExp]>> = {
+  'HTTPS that was not published': [{ values: { 'entrypoints.web.address': ':80', 'entrypoints.websecure.address': ':443' } }, /takes HTTPS only from other containers/],
+  'labels that Traefik has not read': [{ values: { 'providers.swarm': 'false' } }, /--confirm web.labels/],
+  'a route with digestauth': [guardedBy('digestauth.users', 'a:b:c'), /digestauth.*--confirm web.routes/],
+  "a route whose users are in Traefik's container": [guardedBy('basicauth.usersfile', '/users'), /create a secret/],
+  'a route on a private entry point': [{ labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } }, /--confirm web.routes/],
+}
+for (const [name, [site, expected]] of Object.entries(SITES))
+  test(`the plan asks about ${name}`, () => assert.match(listSiteProblems(site), expected))
+
+test('a route may use a middleware that the cluster has imported earlier', () =>
+  assert.equal(listSiteProblems({ labels: { 'traefik.http.routers.web.middlewares': 'old@file' } }), ''))

@@ -6,6 +6,9 @@ import { hash } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import type { HttpEnableRequest } from '../../../shared/api-types/http.ts'
 import type { Config } from '../../../shared/api-types/swarm.ts'
+import { conflict } from '../../../shared/base/errors.ts'
+import { UNFINISHED_LABEL } from '../../../shared/base/migration-labels.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import type { EngineClient } from '../../client.ts'
 import { unlessMissing } from '../calls.ts'
 import type { DataItem, NewService, Original } from '../model.ts'
@@ -33,6 +36,8 @@ export interface Migration {
 }
 
 export interface JournalEntries {
+  /** The run that has written them. */
+  readonly runId?: string
   /** See `MigrationInput.owned`. */
   readonly owned: readonly string[]
   readonly migrations: readonly Migration[]
@@ -44,6 +49,9 @@ export class Journal {
   entries: JournalEntries = { owned: [], migrations: [] }
   readonly #target: EngineClient
   readonly #key: string
+  readonly #runId = crypto.randomUUID()
+  /** The version that this run has found at its start. */
+  #firstVersionId: string | undefined
   readonly #requireLock: () => Promise<void>
   /** Oldest first. The data of a config cannot change, so each state is a new one. */
   #versions: readonly { readonly id: string; readonly number: number }[] = []
@@ -58,28 +66,42 @@ export class Journal {
     const query = { filters: { label: [`${LABEL}=${this.#key}`] } }
     // A deployer could create a config with this label, but not one without an owner.
     const all = (await this.#target.json<Config[]>('GET', '/configs', { query })).filter(
-      ({ Spec }) => Object.keys(Spec.Labels ?? {}).length === 1,
+      ({ Spec }) => ownerOf(Spec.Labels ?? {}) === '',
     )
     this.#versions = all
       .map(({ ID, Spec }) => ({ id: ID, number: Number(Spec.Name?.split('-').at(-1)) }))
       .sort((a, b) => a.number - b.number)
     const newest = this.#versions.at(-1)
+    this.#firstVersionId ??= newest?.id ?? ''
     if (newest === undefined) return
     const { Spec } = await this.#target.json<Config>('GET', `/configs/${newest.id}`)
     this.entries = JSON.parse(gunzipSync(Buffer.from(Spec.Data ?? '', 'base64')).toString()) as JournalEntries
   }
 
+  /**
+   * Reads the journal again, because a write whose answer was lost may have succeeded.
+   *
+   * @throws conflict `migrate-running` if another run has written it, while this one did not have the lock
+   */
+  async reload(): Promise<void> {
+    await this.load()
+    if (this.entries.runId !== this.#runId && this.#versions.at(-1)?.id !== this.#firstVersionId)
+      throw conflict('migrate-running', 'another "essaim migrate" has taken over')
+  }
+
   /** Replaces the migration of these names; without one, removes it. */
   record(names: readonly string[], migration: Migration | undefined, owned = this.entries.owned): Promise<void> {
     const others = this.entries.migrations.filter((each) => !each.names.some((name) => names.includes(name)))
-    return this.#save({ owned: [...new Set(owned)], migrations: migration ? [...others, migration] : others })
+    return this.#save({ runId: this.#runId, owned: [...new Set(owned)], migrations: migration ? [...others, migration] : others })
   }
 
   async #save(entries: JournalEntries): Promise<void> {
     await this.#requireLock()
     const number = (this.#versions.at(-1)?.number ?? 0) + 1
     const Data = gzipSync(JSON.stringify(entries)).toString('base64')
-    const body = { Name: `essaim-migration-${this.#key}-${number}`, Labels: { [LABEL]: this.#key }, Data }
+    const unfinished = entries.migrations.filter(({ phase }) => phase !== 'moved').flatMap(({ names }) => names)
+    const Labels = { [LABEL]: this.#key, ...(unfinished.length > 0 && { [UNFINISHED_LABEL]: unfinished.join() }) }
+    const body = { Name: `essaim-migration-${this.#key}-${number}`, Labels, Data }
     const { ID: id } = await this.#target.json<{ ID: string }>('POST', '/configs/create', { body })
     const older = this.#versions
     this.entries = entries

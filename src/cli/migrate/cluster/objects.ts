@@ -2,7 +2,6 @@
 import type { NetworkResource } from '../../../shared/api-types/networks.ts'
 import type { ReleaseFile, ReleaseRequest } from '../../../shared/api-types/releases.ts'
 import type { Secret, Service } from '../../../shared/api-types/swarm.ts'
-import type { SwarmVolume } from '../../../shared/api-types/volumes.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import type { EngineClient } from '../../client.ts'
@@ -39,7 +38,7 @@ export async function readDestination(target: EngineClient): Promise<Destination
   const [nodes, services, volumes, networks, files] = await Promise.all([
     target.json<NodeObject[]>('GET', '/nodes'),
     listServices(target),
-    target.json<SwarmVolume[]>('GET', '/swarm/volumes'),
+    target.call('GET /swarm/volumes'),
     target.json<NetworkResource[]>('GET', '/networks'),
     listFiles(target),
   ])
@@ -50,7 +49,7 @@ export async function readDestination(target: EngineClient): Promise<Destination
     volumes,
     networks: networks
       .filter(({ Scope }) => Scope === 'swarm')
-      .map(({ Id, Name }) => ({ Name, isUsed: used.includes(Id) })),
+      .map(({ Id, Name, Internal }) => ({ Name, isUsed: used.includes(Id), isInternal: Internal })),
     files: [...files.keys()],
   }
 }
@@ -89,7 +88,7 @@ export async function findRefusal(
     ResolveImage: 'never',
   }
   try {
-    if (services.length > 0) await target.json('POST', `/stacks/${stack}/plan`, { body })
+    if (services.length > 0) await target.call('POST /stacks/{name}/plan', { params: { name: stack }, body })
     return undefined
   } catch (error) {
     if (!(error instanceof EssaimError) || error.class === 'unavailable') throw error

@@ -10,7 +10,7 @@ import { listServices } from './objects.ts'
 /** On a service that still lacks its ports, its routes or a network. */
 const CLOSED_LABEL = 'essaim.migration.closed'
 /** Labels that ask for routes, schedules or backups. */
-const ACTIVE_LABEL = /^(traefik|essaim)\./i
+const ACTIVE_LABEL = /^(traefik|essaim)\.(?!migration\.)/i
 
 /**
  * Returns the service as no client can reach it. Returns undefined if that is not possible, because it uses the network of

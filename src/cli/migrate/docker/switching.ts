@@ -3,7 +3,9 @@ import type { Service, ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { allEnded, isLive, isUp, listTasks, unlessMissing, updateService, waitFor, type Waiting } from '../calls.ts'
 import { belongsTo, mountsOf, withConstraints, type DataItem, type Original } from '../model.ts'
+import { dependenciesOf, toStartOrder } from '../plan/order.ts'
 import { writesTo } from '../plan/paths.ts'
+import { awaitHealthCheck, startOldContainer, watchOldContainers } from './restarting.ts'
 import type { DockerSource } from './source.ts'
 import { listRunning, takeSurvey } from './survey.ts'
 
@@ -16,6 +18,7 @@ const ofSwarm = (originals: readonly Original[]) => originals.filter((each) => e
 const containersOf = (originals: readonly Original[]) =>
   originals.flatMap((each) => (each.kind === 'compose' ? each.containers : []))
 
+/** Stops the services at the same time, and waits for their end. @throws deadline-exceeded `migrate-timeout` */
 export async function stopOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<void> {
   const { first } = source
   await allEnded([
@@ -90,15 +93,25 @@ export async function requireOld(
       throw failedPrecondition('migrate-removed', `cannot go back, because Docker no longer has ${what}`)
 }
 
-export async function startOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<void> {
+/**
+ * Starts the services in the order of their dependencies. Returns a sentence for each container that does not keep running.
+ *
+ * @throws deadline-exceeded `migrate-timeout`
+ */
+export async function startOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<readonly string[]> {
   const { first } = source
-  await allEnded([
-    ...ofSwarm(originals).map((original) => startService(source, original, waiting)),
-    ...containersOf(originals).map(async ({ id, policy, ran }) => {
-      await first.json('POST', `/containers/${id}/update`, { body: { RestartPolicy: policy } }).catch(unlessMissing)
-      if (ran) await first.json('POST', `/containers/${id}/start`).catch(unlessMissing)
-    }),
-  ])
+  const awaited = originals.flatMap(dependenciesOf).filter(({ mustBeHealthy }) => mustBeHealthy)
+  for (const group of toStartOrder(originals)) {
+    await allEnded([
+      ...ofSwarm(group).map((original) => startService(source, original, waiting)),
+      ...containersOf(group).map((container) => startOldContainer(first, container)),
+    ])
+    const dependencies = group.filter(({ name }) => awaited.some((each) => each.name === name))
+    for (const { id } of containersOf(dependencies)) await awaitHealthCheck(first, id, waiting)
+  }
+  // A service that kept failing before the move is not expected to do better now.
+  const expected = containersOf(originals.filter(({ running }) => running > 0)).filter(({ ran }) => ran)
+  return watchOldContainers(first, expected, waiting)
 }
 
 async function startService(

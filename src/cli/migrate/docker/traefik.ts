@@ -1,7 +1,7 @@
 /** Reads the settings and the certificates from Traefik's running container, and gives them to Essaim's ingress. */
 import { X509Certificate, hash } from 'node:crypto'
 import { posix } from 'node:path'
-import type { HttpEnableRequest, HttpImportReply } from '../../../shared/api-types/http.ts'
+import type { HttpEnableRequest } from '../../../shared/api-types/http.ts'
 import { EssaimError, failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
 import { listed } from '../../../shared/compose/merge.ts'
 import { parseLabels, parseText, tree } from '../../../shared/compose/values.ts'
@@ -13,6 +13,8 @@ import { run } from '../transfer/shell.ts'
 import type { DockerSource } from './source.ts'
 
 export interface OldTraefik {
+  /** Of its service. */
+  readonly name: string
   readonly values: Values
   readonly certificates: readonly OldCertificate[]
   readonly enable: HttpEnableRequest
@@ -69,7 +71,7 @@ export async function readTraefik(
     key.startsWith('providers.file.') ||
     (replacesResolvers && key.startsWith('certificatesresolvers.'))
   const entries = configurations.flatMap(Object.entries<string>).filter(([key]) => !isHandled(key))
-  return { values: combine(name, entries), certificates, enable }
+  return { name, values: combine(name, entries), certificates, enable }
 }
 
 async function readStatic(sh: RunScript, service: TraefikService): Promise<Values> {
@@ -134,16 +136,14 @@ function parseAcmeStore(path: string, text: string): readonly string[] {
   }
 }
 
-/** Returns warnings for what does not work in Essaim. */
+/** Returns a warning for each certificate that the cluster refuses. The plan has named all else that does not work. */
 export async function importTraefik(
   target: EngineClient,
   { values, certificates }: OldTraefik,
   nowMs: number,
 ): Promise<readonly string[]> {
-  const { Items, Skipped } = await target.json<HttpImportReply>('POST', '/http/import', { body: { Values: values } })
-  const warnings = Items.flatMap(({ Name, Problem, Warnings }) =>
-    [...(Problem === '' ? [] : [`its routes answer 503: ${Problem}`]), ...Warnings].map((text) => `${Name}: ${text}`),
-  )
+  await target.call('POST /http/import', { body: { Values: values } })
+  const warnings: string[] = []
   for (const { pem, isTemporary } of certificates) {
     const Name = `traefik-certificate-${hash('sha256', pem).slice(0, 12)}`
     const body = {
@@ -159,5 +159,5 @@ export async function importTraefik(
         warnings.push(`a certificate is left out: ${messageOf(error)}`)
     }
   }
-  return [...warnings, ...Skipped]
+  return warnings
 }

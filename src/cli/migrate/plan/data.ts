@@ -3,6 +3,7 @@
  * decide: a task's data is what its own node has.
  */
 import type { Mount } from '../../../shared/api-types/containers.ts'
+import { formatAddedVolume, toAdditionLabels } from '../../../shared/base/migration-labels.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { mountsOf, sourceKey, targetKey, withConstraints, withContainer, type OldNode } from '../model.ts'
 import type { DataItem, NewService, OldService, OldTask, MigrationPlan } from '../model.ts'
@@ -15,6 +16,8 @@ interface ServiceData {
   readonly service: OldService
   /** Those of the new service. */
   readonly mounts: readonly Mount[]
+  /** The volumes that have got a name, as the service's label lists them. */
+  readonly addedVolumes: readonly string[]
   readonly uses: readonly DataUse[]
 }
 
@@ -56,7 +59,7 @@ function planService(context: DataPlanning, service: OldService): ServiceData {
     mounts.push(plans[0]?.mount ?? wanted.mount)
     uses.push(...plans.flatMap(({ use }) => use ?? []))
   }
-  return { service, mounts, uses }
+  return { service, mounts, uses, addedVolumes: named.map(({ mount }) => formatAddedVolume(mount.Source, mount.Target)) }
 }
 
 /** A service without tasks has its data on the only node that can have it. */
@@ -100,7 +103,7 @@ function nameAnonymousVolumes({ measurements, note }: DataPlanning, service: Old
     }
     const Source = `${name}${Target.replaceAll(/[^\w.-]+/g, '-')}`
     const risk = original.kind === 'swarm' ? '. If the task starts again in Docker, it gets an empty one' : ''
-    note(`${finding}, which becomes ${Source}; add that to your Compose file${risk}`)
+    note(`${finding}, which becomes ${Source}, also in later deployments${risk}`)
     named.push({ oldName, mount: { Type, Source, Target, ReadOnly: !RW, VolumeOptions } })
   }
   return named
@@ -129,11 +132,12 @@ function checkOverlap(context: DataPlanning, item: DataItem, data: readonly Data
 }
 
 function toNewService(context: DataPlanning, planned: ServiceData, data: readonly DataItem[]): NewService {
-  const { service, mounts, uses } = planned
+  const { service, mounts, uses, addedVolumes } = planned
   const nodes = listNodes(uses)
   const constraints = mayMissData(context, planned, data) ? pinTo(context, service.name, nodes) : []
   const spec = withConstraints(withContainer(service.spec, { Mounts: mounts }), constraints)
-  return { spec: { ...spec, Name: service.name }, running: service.original.running, nodes }
+  const Labels = { ...spec.Labels, ...toAdditionLabels(constraints, addedVolumes) }
+  return { spec: { ...spec, Name: service.name, Labels }, running: service.original.running, nodes }
 }
 
 const listNodes = (uses: readonly DataUse[]): readonly string[] => [...new Set(uses.map(({ item }) => item.to))]

@@ -4,13 +4,15 @@ import { notFound } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
 import type { Tree } from '../../../shared/compose/values.ts'
-import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf } from '../model.ts'
+import { belongsTo, containerOf, hasRoutes, isTraefik, networksOf, type MoveDifference } from '../model.ts'
 import type { OldFile, OldService, MigrationPlan } from '../model.ts'
+import { checkAccess } from './access.ts'
 import type { MigrationInput, Planning } from './input.ts'
 import { planData } from './data.ts'
 import { mapNodes } from './nodes.ts'
 import { describeUnreachable } from '../docker/source.ts'
 import { planPlacement } from './placement.ts'
+import { checkRoutes } from './routes.ts'
 
 /** @throws not-found `stack`; invalid-argument `migrate-node` */
 export function planMigration(input: MigrationInput): MigrationPlan {
@@ -23,6 +25,10 @@ export function planMigration(input: MigrationInput): MigrationPlan {
     leaving,
     note: (text) => void notes.add(text),
     refuse: (text) => void problems.add(text),
+    ask(id, text) {
+      if (input.confirmed.includes(id)) notes.add(text)
+      else problems.add(`${text}; to accept that, add --confirm ${id}`)
+    },
   }
   for (const service of leaving) checkService(planning, service)
   const moving = leaving.filter((service) => !isTraefik(service) && !isJob(service))
@@ -34,6 +40,8 @@ export function planMigration(input: MigrationInput): MigrationPlan {
   const specs = moving.map(({ spec }) => spec)
   const networks = planNetworks(planning, specs)
   const files = planFiles(planning, specs, names)
+  checkAccess(planning, moving)
+  checkRoutes(planning, specs)
   return { names, leaving, ...placed, networks, files, data, nodes, notes: [...notes], problems: [...problems] }
 }
 
@@ -48,14 +56,15 @@ function chooseNames({ survey, names, moved }: MigrationInput): readonly string[
 
 const isJob = ({ spec }: OldService): boolean => Boolean(spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob)
 
-function checkService({ survey, note, refuse }: Planning, service: OldService): void {
-  const { name, spec, problems, tasks } = service
+function checkService(planning: Planning, service: OldService): void {
+  const { survey, note, refuse } = planning
+  const { name, spec, differences, tasks } = service
   for (const { node } of tasks) {
     const machine = survey.nodes.find(({ id }) => id === node)
     if (machine?.found === undefined) refuse(describeUnreachable(machine?.hostname ?? node))
   }
   if (isTraefik(service)) {
-    note(`${name} is replaced by Essaim's HTTP ingress`)
+    note(`${name} is replaced by Essaim's HTTP ingress; remove it from your Compose file`)
     return
   }
   if (isJob(service)) {
@@ -63,11 +72,20 @@ function checkService({ survey, note, refuse }: Planning, service: OldService): 
     note(`${name} is a job, which would run again; it comes with your next "essaim stack deploy"`)
     return
   }
-  for (const problem of problems) refuse(`${name}: ${problem}`)
+  reportDifferences(planning, name, differences)
   if (spec.Mode?.Replicated?.Replicas === 0) note(`${name} does not run, and gets 0 replicas`)
   else if (service.original.running === 0) note(`${name} has no running task, so the migration does not wait for it`)
   for (const { HostIP, PublishedPort } of spec.EndpointSpec?.Ports ?? [])
     if (HostIP && !HostIP.startsWith('127.')) note(`${name} keeps its port ${PublishedPort} for the address ${HostIP}`)
+}
+
+function reportDifferences({ note, ask, refuse }: Planning, name: string, differences: readonly MoveDifference[]): void {
+  for (const difference of differences) {
+    const text = `${name}: ${difference.text}`
+    if (difference.kind === 'question') ask(`${name}.${difference.key}`, text)
+    else if (difference.kind === 'refusal') refuse(text)
+    else note(text)
+  }
 }
 
 function checkNames({ destination, leaving, refuse }: Planning, names: readonly string[]): void {
@@ -98,13 +116,17 @@ function checkNeighbours({ survey, leaving, moved, note, refuse }: Planning): vo
   }
 }
 
-function planNetworks({ survey, destination, note, refuse }: Planning, specs: readonly ServiceSpec[]): readonly Tree[] {
+function planNetworks(planning: Planning, specs: readonly ServiceSpec[]): readonly Tree[] {
+  const { survey, destination, note, ask, refuse } = planning
   const names = [...new Set(specs.flatMap(networksOf))].filter((name) => !NODE_NETWORKS.includes(name))
   return names.flatMap((name) => {
-    const request = survey.networks.get(name)
-    if (destination.networks.some(({ Name }) => Name === name)) {
-      if (destination.networks.some(({ Name, isUsed }) => Name === name && isUsed))
-        note(`the network ${name} is shared with services that the new cluster has already`)
+    const { request, differences = [] } = survey.networks.get(name) ?? {}
+    reportDifferences(planning, name, differences)
+    const existing = destination.networks.find(({ Name }) => Name === name)
+    if (existing !== undefined) {
+      if (existing.isUsed) note(`the network ${name} is shared with services that the new cluster has already`)
+      if (request?.['Internal'] === true && !existing.isInternal)
+        ask(`${name}.internal`, `the network ${name} is internal in Docker, but not in the new cluster`)
       return []
     }
     if (request?.['Driver'] === 'overlay' || request?.['Driver'] === 'bridge') return [{ ...request, Scope: 'swarm' }]

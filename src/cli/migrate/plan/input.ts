@@ -8,9 +8,19 @@ export interface Destination {
   readonly nodes: readonly NamedMachine[]
   readonly services: readonly Service[]
   readonly volumes: readonly SwarmVolume[]
-  readonly networks: readonly { readonly Name: string; readonly isUsed: boolean }[]
+  readonly networks: readonly { readonly Name: string; readonly isUsed: boolean; readonly isInternal: boolean }[]
   /** As `secret NAME` and `config NAME`. */
   readonly files: readonly string[]
+}
+
+/** How requests reach the services, before and after the move. */
+export interface RoutingFacts {
+  /** The Traefik whose settings are imported. */
+  readonly traefik?: { readonly name: string; readonly values: Readonly<Record<string, string>> } | undefined
+  readonly isIngressEnabled: boolean
+  readonly ingressPorts: { readonly http: number; readonly https: number }
+  /** The working middlewares that the cluster has from earlier imports. */
+  readonly importedMiddlewares: readonly string[]
 }
 
 export interface MigrationInput {
@@ -28,10 +38,16 @@ export interface MigrationInput {
   readonly copiesFolders: boolean
   /** Names and paths for which the user vouches: the new cluster has what is needed. */
   readonly kept: readonly string[]
+  /** The ids of the differences that the user accepts. */
+  readonly confirmed: readonly string[]
+  /** Missing if no route moves, and until Traefik has been read. */
+  readonly routing?: RoutingFacts | undefined
 }
 
 export interface Planning extends MigrationInput {
   readonly leaving: readonly OldService[]
   readonly note: (text: string) => void
   readonly refuse: (text: string) => void
+  /** Refuses, unless the user has confirmed `id`. */
+  readonly ask: (id: string, text: string) => void
 }

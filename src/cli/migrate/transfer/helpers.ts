@@ -54,6 +54,14 @@ export class Helpers {
       throw conflict('migrate-running', 'the connection to the new cluster was interrupted')
   }
 
+  /** Takes the lock again if it has ended with its connection. @throws conflict if another run has it */
+  async regainLock(): Promise<void> {
+    if (await this.#lock.isHeld()) return
+    await this.#lock.release()
+    await this.#lock.requireFree()
+    await this.#lock.take(IMAGE)
+  }
+
   /** Removes all helpers, if this run has the lock and the engines answer. Otherwise the next run does. */
   async stop(): Promise<void> {
     const isHeld = await this.#lock.isHeld().catch(() => false)

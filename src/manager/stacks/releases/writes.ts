@@ -79,7 +79,9 @@ export function deployService(
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
     : addService(actor.view, id, spec, causeOf(writer, 'created'))
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
-  const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(spec)
+  // The stored spec may have kept a volume that the file lacks.
+  const stored = view.get('service', id)?.spec ?? spec
+  const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(stored)
   const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
 }

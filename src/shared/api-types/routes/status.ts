@@ -36,6 +36,7 @@ export const ProblemKind = z.enum([
   'key-expiry',
   'alert-undelivered',
   'maintenance',
+  'move-unfinished',
 ])
 export type ProblemKind = Infer<typeof ProblemKind>
 

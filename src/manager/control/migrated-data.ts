@@ -1,0 +1,65 @@
+/**
+ * Keeps what `essaim migrate` has added to a service to protect its data. The user's Compose file knows nothing of it.
+ *
+ * Labels of the service list the additions. A spec without such a label was written without knowing them, so it gets them
+ * back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
+ */
+import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL, formatAddedVolume, toAdditionLabels } from '../../shared/base/migration-labels.ts'
+import { containerOf } from '../service-state.ts'
+
+interface KeptAdditions {
+  readonly spec: ServiceSpec
+  /** One for each addition, with the command that gives it up. */
+  readonly warnings: readonly string[]
+}
+
+/** Returns `next` with the additions of `current` that it would drop unknowingly. */
+export function keepMigratedData(current: ServiceSpec | undefined, next: ServiceSpec): KeptAdditions {
+  const { annotations, task } = next
+  const container = containerOf(next)
+  if (!current || !annotations || !task || !container) return { spec: next, warnings: [] }
+  const constraints = listDroppedConstraints(current, next)
+  const volumes = listDroppedVolumes(current, next)
+  if (constraints.length + volumes.length === 0) return { spec: next, warnings: [] }
+
+  const volumeEntries = volumes.map(({ source, target }) => formatAddedVolume(source, target))
+  const labels = { ...annotations.labels, ...toAdditionLabels(constraints, volumeEntries) }
+  const placement = Placement.create({ ...task.placement, constraints: [...constraintsOf(next), ...constraints] })
+  const otherMounts = container.mounts.filter((mount) => !volumes.some((volume) => hasSameTarget(mount, volume)))
+  const runtime = { $case: 'container', value: { ...container, mounts: [...otherMounts, ...volumes] } } as const
+  const warn = (addition: string, flag: string): string =>
+    `${annotations.name} keeps ${addition}, which "essaim migrate" has added for its data. ` +
+    `Write that in your file, or give it up with "essaim service update ${flag} ${annotations.name}"`
+  return {
+    spec: { ...next, annotations: { ...annotations, labels }, task: { ...task, placement, runtime } },
+    warnings: [
+      ...constraints.map((each) => warn(`the constraint ${each}`, `--constraint-rm '${each}'`)),
+      ...volumes.map(({ source, target }) => warn(`the volume ${source} at ${target}`, `--mount-rm ${target}`)),
+    ],
+  }
+}
+
+const constraintsOf = (spec: ServiceSpec): readonly string[] => spec.task?.placement?.constraints ?? []
+const mountsOf = (spec: ServiceSpec): readonly Mount[] => containerOf(spec)?.mounts ?? []
+const hasSameTarget = (a: Mount, b: Mount): boolean => a.target.replace(/\/+$/, '') === b.target.replace(/\/+$/, '')
+
+/** Returns what the label lists, unless `next` has the label too. */
+function listUnknown(label: string, current: ServiceSpec, next: ServiceSpec): readonly string[] {
+  if (next.annotations?.labels[label] !== undefined) return []
+  return current.annotations?.labels[label]?.split(',') ?? []
+}
+
+function listDroppedConstraints(current: ServiceSpec, next: ServiceSpec): readonly string[] {
+  const added = listUnknown(ADDED_CONSTRAINTS_LABEL, current, next)
+  return constraintsOf(current).filter((each) => added.includes(each) && !constraintsOf(next).includes(each))
+}
+
+function listDroppedVolumes(current: ServiceSpec, next: ServiceSpec): readonly Mount[] {
+  const added = listUnknown(ADDED_VOLUMES_LABEL, current, next)
+  // The file may still have the volume without a name. Any other mount in that place is the user's choice.
+  const chosen = mountsOf(next).filter(({ type, source }) => type !== MountType.VOLUME || source !== '')
+  return mountsOf(current)
+    .filter(({ type, source, target }) => type === MountType.VOLUME && added.includes(formatAddedVolume(source, target)))
+    .filter((volume) => !chosen.some((mount) => hasSameTarget(mount, volume) || mount.source === volume.source))
+}
