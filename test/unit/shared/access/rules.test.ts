@@ -133,6 +133,13 @@ test("a deployer can deploy a service with an admin's rules for backups, but not
   assert.equal(allows(spec({ Env: ['A=1'] }), spec({}, { Labels })), false)
 })
 
+test("a deployer can keep what a migration has added, but cannot make its own mounts outlast an admin's deployment", () => {
+  const listing = (volumes: string) => ({ Labels: { [STACK]: 'shop', 'essaim.migration.volumes': volumes } })
+  const migrated = spec({}, listing('shop_a:/a,shop_b:/b'))
+  assert.equal(allows(spec({ Env: ['A=1'] }, listing('shop_a:/a')), migrated), true)
+  assert.equal(allows(spec({}, listing('shop_a:/usr/bin')), migrated), false)
+})
+
 test("a deployer cannot end an admin's rule for backups by removing the service or its mount", () => {
   const Labels = { [STACK]: 'shop', 'essaim.backup.keep': 'yearly=10' }
   const Mounts = [{ Type: 'volume', Source: 'shop_db', Target: '/d' }]
