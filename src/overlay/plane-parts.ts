@@ -86,6 +86,7 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
     addresses,
     ports,
     resolvers,
+    resolverSettings: plane.resolverSettings,
     netnsDir,
     owner,
     defaultHostAddress,

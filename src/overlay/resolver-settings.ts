@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import type { DnsOptions } from './contract.ts'
 import {
+  isLoopback,
   parseResolvConf,
   resolvConfOfDefaultBridge,
   resolvConfOfHost,
@@ -28,12 +29,22 @@ export class ResolverSettings {
     const host = this.#hostResolver()
     if (record.netnsPath === '') return resolvConfOfHost(host, dns)
     if (record.resolver !== undefined) return resolvConfWithResolver(host, dns)
-    const isStub = host.nameservers.join() === RESOLVED_STUB
-    return resolvConfOfDefaultBridge(isStub ? this.#hostResolver(RESOLVED_UPSTREAMS) : host, dns)
+    return resolvConfOfDefaultBridge(this.#withoutStub(host), dns)
+  }
+
+  /** Returns whether a container's name servers are all on the host's loopback, which only the built-in resolver reaches. */
+  needsForwarding(asked: DnsOptions): boolean {
+    if (this.#dnsOf(asked).nameservers.length > 0) return false
+    const host = this.#hostResolver()
+    return host.nameservers.length > 0 && this.#withoutStub(host).nameservers.every(isLoopback)
   }
 
   upstreamsOf(asked: DnsOptions): readonly string[] {
     return upstreamsOf(this.#hostResolver(), this.#dnsOf(asked))
+  }
+
+  #withoutStub(host: ResolvConf): ResolvConf {
+    return host.nameservers.join() === RESOLVED_STUB ? this.#hostResolver(RESOLVED_UPSTREAMS) : host
   }
 
   #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {

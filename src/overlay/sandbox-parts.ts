@@ -11,6 +11,7 @@ import { endpointOptions } from './plan/endpoint-options.ts'
 import { isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
+import type { ResolverSettings } from './resolver-settings.ts'
 
 const NSFS_MAGIC = 0x6e73_6673
 /** Range for the random ports of the DNS server: Linux' default range for ephemeral ports. */
@@ -49,17 +50,16 @@ export function interfaceNameFor(
 
 /**
  * Returns whether a sandbox needs the built-in DNS server. Containers that are only on the default bridge use the
- * host's resolvers.
+ * host's resolvers, if they can reach them.
  */
-export function wantsResolver(record: SandboxRecord, state: PlaneState): boolean {
-  return (
-    record.netnsPath !== '' &&
-    record.endpoints.some((endpoint) => {
-      if (endpoint.driver === 'plugin') return true
-      const network = state.find(endpoint.networkId)
-      return network !== undefined && endpoint.interfaceName !== '' && !endpoint.ingress && !isDefaultBridge(network)
-    })
-  )
+export function wantsResolver(record: SandboxRecord, state: PlaneState, settings: ResolverSettings): boolean {
+  if (record.netnsPath === '') return false
+  return record.endpoints.some((endpoint) => {
+    if (endpoint.driver === 'plugin') return true
+    const network = state.find(endpoint.networkId)
+    if (network === undefined || endpoint.interfaceName === '' || endpoint.ingress) return false
+    return !isDefaultBridge(network) || settings.needsForwarding(record.dns)
+  })
 }
 
 export function randomResolver(): { udpPort: number; tcpPort: number } {

@@ -22,6 +22,7 @@ import { withoutGateways } from './plan/plugin-link.ts'
 import { planBinding } from './plan/publishing.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
+import type { ResolverSettings } from './resolver-settings.ts'
 import { interfaceNameFor, overlayIpv6, withMessagePrefix, randomResolver, wantsResolver } from './sandbox-parts.ts'
 import { addressWithin, ownAddresses } from './plan/host-addresses.ts'
 
@@ -30,6 +31,7 @@ export interface SandboxRecordsOptions {
   readonly kernel: Kernel
   readonly addresses: AddressBook
   readonly ports: PortHolder
+  readonly resolverSettings: ResolverSettings
   /** Folder with the mounted namespaces. */
   readonly netnsDir: string
   readonly defaultHostAddress: string
@@ -78,7 +80,7 @@ export class SandboxRecords {
       this.releaseAddresses(record)
       throw thrown
     }
-    return wantsResolver(record, this.#o.state) ? { ...record, resolver: randomResolver() } : record
+    return wantsResolver(record, this.#o.state, this.#o.resolverSettings) ? { ...record, resolver: randomResolver() } : record
   }
 
   createEndpoint(

@@ -159,7 +159,7 @@ export class Sandboxes {
     let next: SandboxRecord = { ...record, endpoints: [...record.endpoints, endpoint] }
     try {
       const opened =
-        record.resolver === undefined && wantsResolver(next, this.#o.state)
+        record.resolver === undefined && wantsResolver(next, this.#o.state, this.#o.resolverSettings)
           ? await this.#o.resolvers.open(record.netnsPath)
           : undefined
       if (opened !== undefined) {

@@ -3,6 +3,7 @@ import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 import type { Clock } from '../../shared/base/clock.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
+import { SilentServers } from './silent-servers.ts'
 
 /** Time limit for one server. Three servers fit into a client's usual time-out of 5 s. */
 const SERVER_TIMEOUT_MS = 1_500
@@ -19,6 +20,9 @@ const CONCURRENCY_LIMIT = 1_024
  */
 const RATE = { perSecond: 1_000, burst: 3_000, maxKeys: 4_096 }
 const DNS_PORT = 53
+const HEADER_BYTES = 12
+/** SERVFAIL, NOTIMP and REFUSED say nothing about the name. As in the C library, the next server is asked. */
+const FAILURE_CODES = [2, 4, 5]
 
 export type DnsTransport = 'udp' | 'tcp'
 
@@ -33,15 +37,18 @@ export class Forwarder {
   /** Running queries by client, oldest first. */
   readonly #queries = new Map<string, Set<AbortController>>()
   readonly #rate: RateLimit
+  readonly #silent: SilentServers
   #active = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
     this.#rate = new RateLimit({ clock }, RATE)
+    this.#silent = new SilentServers(clock)
   }
 
   /**
-   * Returns the first answer of the servers, which are asked in order. Returns undefined when none has answered,
+   * Asks the servers in order, and returns the first answer that is no failure, or else the last failure.
+   * Returns undefined when none has answered,
    * when the client asks too often, or when the query was ended in favour of another client.
    *
    * @param servers addresses, each optionally with a port (`address:port`)
@@ -58,14 +65,20 @@ export class Forwarder {
     if (this.#active >= CONCURRENCY_LIMIT && !this.#makeRoom(client)) return undefined
     const controller = this.#enter(client)
     try {
-      for (const server of servers.slice(0, SERVER_LIMIT)) {
+      const silent: string[] = []
+      let failure: Buffer | undefined
+      for (const server of this.#silent.sort(client, servers.slice(0, SERVER_LIMIT))) {
         const upstream = { ...parseServer(server), source: sourceFor?.(server) }
         const answer = await this.#ask(query, upstream, transport, controller.signal)
         if (controller.signal.aborted) return undefined
-        if (answer !== undefined && answer.length >= 12 && answer.readUInt16BE(0) === query.readUInt16BE(0))
+        if (!isAnswerTo(query, answer)) silent.push(server)
+        else if (isFailure(answer)) failure = answer
+        else {
+          this.#silent.record(client, server, silent)
           return answer
+        }
       }
-      return undefined
+      return failure
     } finally {
       this.#leave(client, controller)
     }
@@ -150,6 +163,11 @@ export class Forwarder {
     })
   }
 }
+
+const isAnswerTo = (query: Buffer, answer: Buffer | undefined): answer is Buffer =>
+  answer !== undefined && answer.length >= HEADER_BYTES && answer.readUInt16BE(0) === query.readUInt16BE(0)
+
+const isFailure = (answer: Buffer): boolean => FAILURE_CODES.includes(answer.readUInt8(3) & 0x0f)
 
 function parseServer(server: string): { address: string; port: number } {
   const match = /^(\d+\.\d+\.\d+\.\d+):(\d+)$/.exec(server)

@@ -12,7 +12,7 @@ import type { ClusterNetworkState } from '../contract.ts'
 import { addressPart } from '../../shared/ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { clusterAddresses } from '../plan/desired.ts'
-import { endpointAddresses, hasClusterAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
+import { endpointAddresses, hasClusterAddresses, isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
 import { backendsOf } from '../plan/rules-input.ts'
 
 /** Docker's time to live for names whose address does not change. */
@@ -68,6 +68,8 @@ export class NameTable {
   /** @param newVips VIPs that the kernel does not translate yet. Their names have no address */
   constructor(model: Model, newVips: ReadonlySet<string> = new Set()) {
     for (const network of [...model.networks, ...(model.cluster?.networks ?? [])]) {
+      // As in Docker, the default bridge has no names.
+      if (isDefaultBridge(network)) continue
       const pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
       const partnerOf = (address: string): string | undefined =>
         pair && pairedAddress(pair.subnet, pair.subnet6, address)

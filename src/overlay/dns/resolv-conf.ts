@@ -27,7 +27,7 @@ export function parseResolvConf(text: string): ResolvConf {
   return { nameservers, search, options }
 }
 
-const isLoopback = (address: string): boolean => address.startsWith('127.') || address === '::1'
+export const isLoopback = (address: string): boolean => address.startsWith('127.') || address === '::1'
 
 /** Returns the search domains. A search list of `.` means none. */
 const searchOf = (host: ResolvConf, asked: DnsOptions): readonly string[] =>
