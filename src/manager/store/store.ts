@@ -147,8 +147,9 @@ class MemoryStore implements Store {
       const data = batch.encode()
       await (data === undefined ? this.#maybePause() : this.#propose(data))
       for (const { waiting, result } of batch.ran) waiting.resolve(result)
+      for (const { waiting, refusal } of batch.refused) waiting.reject(refusal)
     } catch (error) {
-      for (const { waiting } of batch.ran) waiting.reject(error)
+      for (const { waiting } of [...batch.ran, ...batch.refused]) waiting.reject(error)
     }
   }
 
@@ -189,6 +190,11 @@ class MemoryStore implements Store {
 /** Transactions that share an entry. */
 class Batch {
   readonly ran: Ran[] = []
+  /**
+   * Transactions that have thrown after seeing changes of this entry. Their refusals hold only if it is committed, and the
+   * caller's next read must show their reason.
+   */
+  readonly refused: { readonly waiting: Waiting; readonly refusal: unknown }[] = []
   readonly #overlay: Overlay
   readonly #actions = new ActionWriter()
   /** An object that two transactions change counts twice. */
@@ -221,7 +227,8 @@ class Batch {
       this.ran.push({ waiting, result })
     } catch (error) {
       this.#overlay.revert()
-      waiting.reject(error)
+      if (this.#changes === 0) waiting.reject(error)
+      else this.refused.push({ waiting, refusal: error })
     }
   }
 

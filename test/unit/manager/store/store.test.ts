@@ -266,6 +266,23 @@ test('services are found by what they use, as long as they use it', async () => 
   assert.deepEqual([users('network', 'net'), users('secret', 'sec'), users('config', 'con')], [0, 0, 0])
 })
 
+test('an update is out of sequence only when its rival is committed', async () => {
+  const { leader, proposer } = open()
+  await leader.update((view) => view.create('node', node('n1')))
+  const read = (): Node => leader.view((view) => view.get('node', 'n1')) as Node
+  const race = (ordinal: number): Promise<unknown> => {
+    const changed = { ...read(), ordinal }
+    leader.update((view) => view.update('node', changed)).catch(() => undefined)
+    return leader.update((view) => view.update('node', changed))
+  }
+  const propose = proposer.propose.bind(proposer)
+  proposer.propose = (data) => new Promise((resolve) => setImmediate(resolve)).then(() => propose(data))
+  await assert.rejects(race(1), code('out-of-sequence'))
+  assert.equal(read().ordinal, 1)
+  proposer.propose = () => Promise.reject(new Error('leadership lost'))
+  await assert.rejects(race(2), /leadership lost/)
+})
+
 test('an entry with an unknown outcome that is committed later does not break later entries', async () => {
   const { leader, follower, proposer } = open()
   await leader.update((view) => view.create('node', node('n1')))
