@@ -70,5 +70,8 @@ export interface Review {
 }
 
 export function nameNode(group: Group, nodeId: string): string {
-  return group.nodes.get(nodeId)?.hostname ?? nodeId
+  const hostname = group.nodes.get(nodeId)?.hostname
+  // Machines from one image often have the same hostname. Commands accept the id too.
+  const namesakes = [...group.nodes.values()].filter((node) => node.hostname === hostname)
+  return hostname !== undefined && namesakes.length === 1 ? hostname : nodeId
 }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
 import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
+import { nameNode } from '../../../../src/shared/replication/group.ts'
 import { Arbiter, parseOptions, type NodeSummary, type Review } from '../../../../src/shared/replication/index.ts'
 
 /** A volume on node a, in a cluster with the nodes a to d. */
@@ -225,4 +226,10 @@ test('an owner that no node can replace loses its standbys, so that it never pau
   scene.renew({ b: 0 })
   assert.equal(scene.record?.copies[0]?.standbySince, 0)
   assert.equal(scene.record.notice, 'no automatic failover, because the managers have no majority without its node')
+})
+
+test('messages name nodes that share a hostname by their ids', () => {
+  const hostnames = Object.entries({ a: 'debian', b: 'debian', c: 'web' })
+  const group = { nodes: new Map(hostnames.map(([id, hostname]) => [id, { hostname }])) }
+  assert.deepEqual(['a', 'b', 'c', 'gone'].map((id) => nameNode(group as never, id)), ['a', 'b', 'web', 'gone'])
 })
