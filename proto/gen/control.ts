@@ -93,6 +93,12 @@ export const protobufPackage = "essaim.v1";
  * local socket, or from a follower that forwards them to the leader.
  */
 
+export interface RenameAttachmentRequest {
+  /** An attachment task on the caller's node. */
+  readonly taskId: string;
+  readonly containerName: string;
+}
+
 export interface Empty {
 }
 
@@ -679,6 +685,62 @@ export interface RegistryLogin {
   /** The service's stored X-Registry-Auth; "" if it has none for the registry of the image. */
   readonly registryAuth: string;
 }
+
+function createBaseRenameAttachmentRequest(): RenameAttachmentRequest {
+  return { taskId: "", containerName: "" };
+}
+
+export const RenameAttachmentRequest = {
+  encode(message: RenameAttachmentRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    if (message.containerName !== "") {
+      writer.uint32(18).string(message.containerName);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RenameAttachmentRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRenameAttachmentRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.containerName = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RenameAttachmentRequest>): RenameAttachmentRequest {
+    return RenameAttachmentRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RenameAttachmentRequest>): RenameAttachmentRequest {
+    const message = createBaseRenameAttachmentRequest() as any;
+    message.taskId = object.taskId ?? "";
+    message.containerName = object.containerName ?? "";
+    return message;
+  },
+};
 
 function createBaseEmpty(): Empty {
   return {};
@@ -8614,12 +8676,22 @@ export const NetworkAttachmentsService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  rename: {
+    path: "/essaim.v1.NetworkAttachments/Rename",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RenameAttachmentRequest) => Buffer.from(RenameAttachmentRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RenameAttachmentRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
 } as const;
 
 export interface NetworkAttachmentsServer extends UntypedServiceImplementation {
   attach: handleUnaryCall<AttachNetworkRequest, Task>;
   /** Takes the id of an attachment task on the caller's node. */
   detach: handleUnaryCall<GetRequest, Empty>;
+  rename: handleUnaryCall<RenameAttachmentRequest, Empty>;
 }
 
 export interface NetworkAttachmentsClient extends Client {
@@ -8647,6 +8719,21 @@ export interface NetworkAttachmentsClient extends Client {
   ): ClientUnaryCall;
   detach(
     request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  rename(
+    request: RenameAttachmentRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  rename(
+    request: RenameAttachmentRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  rename(
+    request: RenameAttachmentRequest,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

@@ -20,6 +20,8 @@ export interface ClusterNetworks {
   attach(request: AttachmentRequest): Promise<Attachment>
   /** Releases the address, or does so later if no manager answers. Never rejects. */
   detach(attachment: Attachment): Promise<void>
+  /** Gives the address another name in DNS, or does so later if no manager answers. Never rejects. */
+  rename(taskId: string, containerName: string): Promise<void>
 }
 
 export interface AttachmentRequest {

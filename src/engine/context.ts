@@ -77,3 +77,18 @@ export async function timed<T>(
 export function shortDigest(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16)
 }
+
+/**
+ * Resolves when the container's record would survive a power failure. Call this before a change is acknowledged. Tasks and
+ * containers that remove themselves do not wait, because they do not start again after a boot.
+ */
+export async function syncRecord({ records }: EngineContext, { facts }: Container): Promise<void> {
+  const outlivesBoot = facts.task === undefined && !facts.hostConfig.AutoRemove && facts.temporary !== true
+  if (outlivesBoot) await records.sync(facts.id)
+}
+
+/** Makes a change to a container, and then calls `syncRecord`. */
+export async function changeDurably(context: EngineContext, container: Container, change: (container: Container) => Promise<void>): Promise<void> {
+  await change(container)
+  await syncRecord(context, container)
+}

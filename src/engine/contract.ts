@@ -315,8 +315,8 @@ export interface ContainerNetworks {
   leaveClusterNetworks(): Promise<void>
   /** With `force`, the reference can also name the endpoint of a container that no longer exists. */
   disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
-  /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
-  holdsAttachment(containerId: string, taskId: string): boolean
+  /** Returns the name of the container, if it holds the attachment with this `taskId` or is waiting for any attachment. */
+  findAttachedName(containerId: string, taskId: string): string | undefined
 }
 
 export type { PathStat }

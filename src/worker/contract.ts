@@ -97,7 +97,7 @@ export interface NodeWorker extends Startable {
   /** Delays the next session by this time. The current one continues. */
   delayNextSession(forMs: number): void
   /** Returns the tasks of containers that users started on a network of the cluster. */
-  attachments(): readonly { readonly taskId: string; readonly containerId: string }[]
+  attachments(): readonly { readonly taskId: string; readonly containerId: string; readonly name: string }[]
   /** Resolves when such a task has arrived and the kernel has its network. */
   attachmentReady(taskId: string, signal: AbortSignal): Promise<void>
   /** Returns the number of tasks that have not ended. */

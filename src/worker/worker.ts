@@ -288,10 +288,11 @@ class TaskWorker implements NodeWorker {
     this.#agent?.delayNextSession(forMs)
   }
 
-  attachments(): readonly { readonly taskId: string; readonly containerId: string }[] {
-    return [...this.#set.items.tasks.values()].flatMap(({ id, spec }) =>
-      spec?.runtime?.$case === 'attachment' ? [{ taskId: id, containerId: spec.runtime.value.containerId }] : [],
-    )
+  attachments(): ReturnType<NodeWorker['attachments']> {
+    return [...this.#set.items.tasks.values()].flatMap(({ id, spec, annotations }) => {
+      if (spec?.runtime?.$case !== 'attachment') return []
+      return { taskId: id, containerId: spec.runtime.value.containerId, name: annotations?.name ?? '' }
+    })
   }
 
   attachmentReady(taskId: string, signal: AbortSignal): Promise<void> {

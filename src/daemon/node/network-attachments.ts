@@ -33,8 +33,8 @@ export interface NetworkAttachmentsComponents {
   readonly logger: Logger
   identity(): SwarmIdentity | undefined
   worker(): NodeWorker | undefined
-  /** Returns whether a container uses the attachment of this task. */
-  isHeld(containerId: string, taskId: string): boolean
+  /** Returns the name of the container, if it uses the attachment of this task. */
+  findAttachedName(containerId: string, taskId: string): string | undefined
 }
 
 export class NetworkAttachments implements ClusterNetworks {
@@ -115,14 +115,24 @@ export class NetworkAttachments implements ClusterNetworks {
     }
   }
 
-  /** Releases addresses that no container uses. Only one comparison runs at a time. The next one retries failures. */
+  async rename(taskId: string, containerName: string): Promise<void> {
+    try {
+      await callManager(this.#components, NetworkAttachmentsService.rename, { taskId, containerName }, this.#stopped.signal)
+    } catch (error) {
+      this.#components.logger.debug({ taskId, reason: messageOf(error) }, 'cannot rename an overlay address; retrying later')
+    }
+  }
+
+  /** Releases unused addresses, and corrects names. Only one comparison runs at a time. The next one retries failures. */
   async #compare(): Promise<void> {
     if (this.#comparing) return
     this.#comparing = true
     try {
-      for (const { taskId, containerId } of this.#components.worker()?.attachments() ?? []) {
+      for (const { taskId, containerId, name } of this.#components.worker()?.attachments() ?? []) {
         if (this.#stopped.signal.aborted) return
-        if (!this.#components.isHeld(containerId, taskId)) await this.detach({ taskId, networkId: '', address: '' })
+        const current = this.#components.findAttachedName(containerId, taskId)
+        if (current === undefined) await this.detach({ taskId, networkId: '', address: '' })
+        else if (current !== name) await this.rename(taskId, current)
       }
     } finally {
       this.#comparing = false

@@ -26,6 +26,7 @@ import { swarmVolumeRoutes } from '../../api/routes/swarm-volumes.ts'
 import { volumeRoutes } from '../../api/routes/volumes.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/contract.ts'
@@ -319,12 +320,18 @@ async function withCommitSource<T>(
   }
   const paused = pause && container.State.Running && !container.State.Paused
   if (!paused) return action(source)
-  await engine.pause(container.Id)
+  await engine.pause(container.Id).catch(ignoreEnd)
   try {
     return await action(source)
   } finally {
-    await engine.unpause(container.Id)
+    await engine.unpause(container.Id).catch(ignoreEnd)
   }
+}
+
+/** A container may end before or during its pause. Its files are still there, and no longer change. */
+function ignoreEnd(error: unknown): void {
+  const codes = ['container-not-running', 'pause-interrupted', 'container-not-paused']
+  if (!codes.some((code) => hasCode(error, code))) throw error
 }
 
 /** Returns the part of a container's config that an image keeps. Leaves out undefined fields. */

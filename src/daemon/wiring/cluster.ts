@@ -67,7 +67,7 @@ export function createAttachments(
     ...node,
     clock,
     logger: logger.child({ part: 'attachments' }),
-    isHeld: (containerId, taskId) => engine().holdsAttachment(containerId, taskId),
+    findAttachedName: (containerId, taskId) => engine().findAttachedName(containerId, taskId),
   })
 }
 

@@ -19,5 +19,6 @@ export async function rename(context: EngineContext, container: Container, name:
   await context.records.sync(container.id)
   if (container.running && networkKind(container) === 'sandbox')
     await context.options.plane.renameSandbox(container.id, bare)
+  for (const { taskId } of container.progress.attachments ?? []) await context.options.clusterNetworks?.rename(taskId, bare)
   context.events.container(container, 'rename', { oldName: `/${oldName}` })
 }

@@ -204,7 +204,10 @@ export class Ending {
       )
     const stops =
       number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
-    if (stops) container.progress.stoppedByUser = true
+    if (stops) {
+      container.progress.stoppedByUser = true
+      this.#context.records.note(container.record)
+    }
     this.#send(container, number)
     this.#context.events.container(container, 'kill', { signal: String(number) })
     if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_TIMEOUT_MS)

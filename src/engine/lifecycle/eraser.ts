@@ -1,7 +1,7 @@
 /** Deletes containers that have ended. */
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Container } from '../container.ts'
-import { timed, type EngineContext } from '../context.ts'
+import { syncRecord, timed, type EngineContext } from '../context.ts'
 import { rememberFolders } from '../files/host-sources.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import { releaseVolumes } from '../files/volumes.ts'
@@ -48,6 +48,8 @@ export class Eraser {
     container.restartTimer?.clear()
     container.progress.status = 'removing'
     if (!container.facts.hostConfig.AutoRemove) records.note(container.record)
+    // After a power failure, the next start completes the removal, and does not run the container on what is left of it.
+    await syncRecord(this.#context, container)
     await this.#forwarding.finish(container.id)
     for (const id of snapshotIdsOf(container.id, container.mounts)) await services.snapshots.remove(id)
     releaseVolumes(services.volumes, container.id, container.mounts)

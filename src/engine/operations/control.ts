@@ -1,4 +1,5 @@
 /** Starts, stops, pauses and removes containers. */
+import { changeDurably, syncRecord } from '../context.ts'
 import type { ContainerControl } from '../contract.ts'
 import { noticeMemoryKills } from '../lifecycle/out-of-memory.ts'
 import { pause, unpause, whileFrozen } from '../lifecycle/pausing.ts'
@@ -9,10 +10,10 @@ import { prune } from '../queries/listing.ts'
 
 export function createContainerControl({ context, lifecycle, ending, get }: EngineParts): ContainerControl {
   return {
-    startContainer: (reference) => lifecycle.start(get(reference)),
-    stopContainer: async (reference, options) => ending.stop(get(reference), options),
-    restartContainer: async (reference, options) => ending.restart(get(reference), options),
-    kill: async (reference, signal) => ending.kill(get(reference), reference, signal),
+    startContainer: (reference) => changeDurably(context, get(reference), (container) => lifecycle.start(container)),
+    stopContainer: async (reference, options) => changeDurably(context, get(reference), (container) => ending.stop(container, options)),
+    restartContainer: async (reference, options) => changeDurably(context, get(reference), (container) => ending.restart(container, options)),
+    kill: async (reference, signal) => changeDurably(context, get(reference), (container) => ending.kill(container, reference, signal)),
     pause: async (reference) => pause(context, get(reference)),
     unpause: async (reference) => unpause(context, get(reference)),
     wait: (reference, condition, signal) => get(reference).wait(condition, signal),
@@ -24,8 +25,10 @@ export function createContainerControl({ context, lifecycle, ending, get }: Engi
     },
 
     async remove(reference, options) {
-      if (options.link) removeLinkLines(context, await removeLink(context, reference))
-      else await ending.remove(get(reference), reference, options)
+      if (!options.link) return ending.remove(get(reference), reference, options)
+      const link = await removeLink(context, reference)
+      removeLinkLines(context, link)
+      await syncRecord(context, link.owner)
     },
 
     async prune(filters) {

@@ -11,7 +11,7 @@ import {
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { isIpv6Text, pairedAddress, pairedAddress4, pairOf } from '../../shared/ipam/index.ts'
 import { mount, type CallContext, type Handlers, type MountedService } from '../rpc/contract.ts'
-import type { Store } from '../store/contract.ts'
+import type { ReadView, Store } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -74,17 +74,32 @@ export function createAttachmentHandlers({
     async detach({ reference }, call) {
       const nodeId = nodeOf(call)
       await store.update((view) => {
-        const task = view.get('task', reference)
-        if (task === undefined) return
-        if (task.nodeId !== nodeId)
-          throw permissionDenied('task-of-another-node', `task ${task.id} does not belong to node ${nodeId}`)
-        if (task.spec?.runtime?.$case !== 'attachment')
-          throw failedPrecondition('not-an-attachment', `task ${task.id} is not a network attachment`)
-        view.remove('task', task.id)
+        if (findAttachment(view, reference, nodeId)) view.remove('task', reference)
+      })
+      return {}
+    },
+
+    /** Succeeds even if the attachment no longer exists. */
+    async rename({ taskId, containerName: name }, call) {
+      const nodeId = nodeOf(call)
+      if (Buffer.byteLength(name) > MAX_REQUEST_BYTES)
+        throw invalidArgument('attachment-too-large', `the container's name has more than ${MAX_REQUEST_BYTES} bytes`)
+      await store.update((view) => {
+        const task = findAttachment(view, taskId, nodeId)
+        if (task?.annotations) view.update('task', { ...task, annotations: { ...task.annotations, name } })
       })
       return {}
     },
   }
+}
+
+/** @throws permission-denied `task-of-another-node`; failed-precondition `not-an-attachment` */
+function findAttachment(view: ReadView, taskId: string, nodeId: string): Task | undefined {
+  const task = view.get('task', taskId)
+  if (task === undefined) return undefined
+  if (task.nodeId !== nodeId) throw permissionDenied('task-of-another-node', `task ${task.id} does not belong to node ${nodeId}`)
+  if (task.spec?.runtime?.$case !== 'attachment') throw failedPrecondition('not-an-attachment', `task ${task.id} is not a network attachment`)
+  return task
 }
 
 /**

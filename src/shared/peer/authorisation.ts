@@ -188,7 +188,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
 /** The gRPC methods of a manager, on the control port and on its local socket. */
 const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
   'essaim.v1.Control': Object.fromEntries(Object.values(CONTROL_CALLS).flatMap((rows) => Object.entries(rows))),
-  'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE },
+  'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE, Rename: AGENT_WRITE },
   'essaim.v1.Volumes': {
     Report: AGENT_WRITE,
     ReportPlaces: AGENT_WRITE,

@@ -82,6 +82,7 @@ function pinnedDigests({ image, mounts }: ContainerSpec): readonly string[] {
 export function concernsAgent(before: Task, after: Task): boolean {
   return (
     before.desiredState !== after.desiredState ||
+    before.annotations?.name !== after.annotations?.name ||
     before.draining !== after.draining ||
     before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||

@@ -1,0 +1,99 @@
+/** Changes of plain containers reach DNS and the disk. The node's disk loses unsynced data in a power cut. */
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
+import { Disk } from '../chaos/disk.ts'
+import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+
+const IMAGE = 'box:1'
+/** Answers each query with 192.0.2.99. */
+const NAME_SERVER = `const socket = require('node:dgram').createSocket('udp4', (query, { port, address }) => {
+  const answer = Buffer.concat([query, Buffer.from('c00c000100010000003c0004c0000263', 'hex')])
+  answer.writeUInt16BE(0x8180, 2)
+  answer.writeUInt16BE(1, 6)
+  socket.send(answer, port, address)
+}).bind(53, '127.0.0.1')`
+
+let cluster: TestCluster
+let m1: TestHost
+let disk: Disk
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2chg', hosts: ['m1'] })
+  m1 = cluster.host('m1')
+  disk = new Disk(m1.dataRoot, '2G')
+  await disk.format()
+  await reboot()
+  await cluster.importDemoImage(IMAGE)
+})
+after(() => cluster[Symbol.asyncDispose]())
+
+async function reboot(): Promise<void> {
+  await m1.host.kill()
+  await disk.unmounted()
+  m1.host = await cluster.network.addHost(m1.name, 11)
+  await disk.mount(m1.host)
+  await m1.startDaemon()
+}
+
+const start = (name: string, ...flags: readonly string[]): Promise<string> =>
+  m1.docker('run', '--detach', '--name', name, '--init', '--no-healthcheck', ...flags, IMAGE, 'sleep', '1d')
+const lookUp = async (client: string, name: string): Promise<string> =>
+  (await m1.tryDocker('exec', client, 'nslookup', '-type=a', name)).stdout
+
+test('a power cut right after run, network connect, stop or rm undoes none of them', async () => {
+  const cutPower = async (): Promise<void> => {
+    await disk.fail()
+    await reboot()
+  }
+  const list = (): Promise<string> => m1.docker('ps', '--all', '--format', '{{.State}} {{.Networks}}')
+  const untilRunning = () => eventually('the container to run', async () => (await list()).startsWith('running'))
+  await m1.docker('network', 'create', 'back')
+  await start('kept', '--restart', 'unless-stopped')
+  await cutPower()
+  await untilRunning()
+  await m1.docker('network', 'connect', 'back', 'kept')
+  await cutPower()
+  await untilRunning()
+  assert.match(await list(), /back/)
+  await m1.docker('stop', 'kept')
+  await cutPower()
+  assert.equal(await m1.docker('inspect', '--format', '{{.State.Status}} {{.State.ExitCode}}', 'kept'), 'exited 143')
+  await m1.docker('rm', 'kept')
+  await cutPower()
+  assert.equal(await list(), '')
+})
+
+test('a commit succeeds if its container ends meanwhile', async () => {
+  await start('source')
+  await m1.docker('exec', 'source', 'sh', '-c', 'busybox head -c 40000000 /dev/urandom >/large')
+  let isCommitting = true
+  const commit = m1.tryDocker('commit', 'source', 'copy:1').finally(() => (isCommitting = false))
+  const isPausedOrDone = async (): Promise<boolean> =>
+    !isCommitting || ((await m1.api('GET', '/containers/source/json')).body as ContainerInspect).State.Paused
+  while (!(await isPausedOrDone()));
+  await m1.api('POST', '/containers/source/kill')
+  assert.equal((await commit).stderr, '')
+  assert.equal(await m1.docker('run', '--rm', 'copy:1', 'busybox', 'stat', '-c', '%s', '/large'), '40000000')
+})
+
+test('on an overlay, a renamed container has its new name and no longer its old one', async () => {
+  await cluster.formSwarm(['m1'])
+  await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'front')
+  for (const name of ['client', 'blue']) await start(name, '--network', 'front')
+  const resolves = async (name: string): Promise<boolean> => (await lookUp('client', name)).includes('Address: 10.')
+  await eventually('the old name', () => resolves('blue'))
+  await m1.docker('rename', 'blue', 'green')
+  await eventually('the new name', () => resolves('green'))
+  assert.equal(await resolves('blue'), false)
+})
+
+test("the default bridge uses a name server on the host's loopback, and still has no names of its own", async () => {
+  m1.host.spawn([process.execPath, '--eval', NAME_SERVER], { logFile: join(m1.host.stateDir, 'dns.log') })
+  writeFileSync(join(m1.host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
+  await start('plain')
+  await eventually('an answer', async () => (await lookUp('plain', 'intranet.example')).includes('192.0.2.99'))
+  assert.match(await lookUp('plain', 'plain'), /192\.0\.2\.99/)
+})
