@@ -2174,6 +2174,26 @@ paths:
                 $ref: "#/components/schemas/SwarmVolume"
         default:
           $ref: "#/components/responses/Error"
+  /system/probe:
+    post:
+      operationId: postSystemProbe
+      tags:
+        - system
+      description: Unpacks a small image on this node, runs it on the default bridge, and removes both.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Error:
+                    description: Why no container could start. Missing after a success.
+                    type: string
+        default:
+          $ref: "#/components/responses/Error"
   /users:
     get:
       operationId: getUsers

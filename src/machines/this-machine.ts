@@ -5,6 +5,7 @@ import { mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { sleep, type Clock } from '../shared/base/clock.ts'
 import { syncFolder, writeDurably } from '../shared/base/durable-file.ts'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode, hasCode } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
@@ -23,15 +24,22 @@ const SCRIPT_TIMEOUT_MS = 15 * 60_000
 const SYSTEMD_TIMEOUT_MS = 60_000
 /** Several times the size of an uncompressed package. */
 const MAX_PACKAGE_BYTES = 1 << 30
+/** A first start may fail while the daemon still repairs its networks. */
+const PROBE_ATTEMPTS = 3
+const PROBE_PAUSE_MS = 2_000
 const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
 
 export interface MachineComponents {
+  readonly clock: Clock
   readonly peers: Pick<Peers, 'stream'>
   /** False if essaimd runs from a checkout. */
   readonly hasPackage: boolean
   /** Aborts when the daemon stops. */
   readonly signal: AbortSignal
   proxyProblem(): Promise<string>
+  /** Rejects with the reason if this node cannot start a container. */
+  probe(): Promise<void>
+  runsContainers(): boolean
 }
 
 export class ThisMachine {
@@ -43,6 +51,8 @@ export class ThisMachine {
   /** The upgrade that this process has ordered. So it is the old daemon, which must not be taken for the new one. */
   #replacedBy = ''
   #rebootFailure = ''
+  /** Whether this process, as the new daemon, can start containers. */
+  #probing: { readonly id: string; hasPassed: boolean } | undefined
 
   constructor(components: MachineComponents) {
     this.#components = components
@@ -91,6 +101,7 @@ export class ThisMachine {
     const state = this.#stateOf(id)
     const next = TRANSITIONS[order]?.[state]
     if (order === 'prepare' && state === 'none') this.#startPreparing(request)
+    if (state === 'waiting' && this.#probing?.id !== id) this.#startProbing(id)
     if (order === 'clean') void this.#files.run(() => clean(Number(id), true)).catch(() => undefined)
     if (next === 'ordered') {
       await writeDurably(join(folder, 'limit'), String(Math.ceil(timeoutMs / 1_000)))
@@ -133,10 +144,47 @@ export class ThisMachine {
     // Builds of a checkout have the same version, so a file is installed in any case.
     if (repository && same) return writeDurably(join(folder, 'unneeded'), '')
     await this.#run(folder, `${PACK}\nsync old.deb new.deb`, 'old.deb')
+    const outcome = await this.#components.probe().then(() => 'passed', () => 'failed')
+    await writeDurably(join(folder, 'probe'), outcome)
     await writeDurably(join(folder, 'switch.sh'), SWITCH)
     await writeDurably(UNIT_FILE, formatUnit(join(folder, 'switch.sh')), 0o644)
     await systemctl('enable', UNIT)
     await writeDurably(join(folder, 'prepared'), '')
+  }
+
+  /** Goes back to the old package if this version can start no container, although the old one could. */
+  #startProbing(id: string): void {
+    const folder = join(HOME, id)
+    const probing = { id, hasPassed: !this.#couldStartContainers(folder) }
+    this.#probing = probing
+    if (probing.hasPassed) return
+    const goBack = async (error: unknown): Promise<void> => {
+      if (this.#components.signal.aborted) return
+      await writeDurably(join(folder, 'reason'), `the new version cannot start containers: ${messageOf(error)}`)
+      await rename(join(folder, 'waiting'), join(folder, 'undoing'))
+    }
+    this.#probeWithRetries()
+      .then(() => (probing.hasPassed = true), goBack)
+      // The unit goes back at its time limit in any case.
+      .catch(() => undefined)
+  }
+
+  #couldStartContainers(folder: string): boolean {
+    const file = join(folder, 'probe')
+    // Earlier versions have no probe.
+    return existsSync(file) ? readFileSync(file, 'utf8') === 'passed' : this.#components.runsContainers()
+  }
+
+  async #probeWithRetries(): Promise<void> {
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        await this.#components.probe()
+        return
+      } catch (error) {
+        if (attempt === PROBE_ATTEMPTS) throw error
+        await sleep(this.#components.clock, PROBE_PAUSE_MS, this.#components.signal)
+      }
+    }
   }
 
   /** Copies the package that a user has sent to a node, and returns its digest. */
@@ -169,7 +217,10 @@ export class ThisMachine {
     const read = (name: string): string =>
       existsSync(join(HOME, id, name)) ? readFileSync(join(HOME, id, name), 'utf8') : ''
     const cut = (text: string): string => toPlainText(text).trim().slice(0, 400)
-    const state = this.#stateOf(id)
+    const stored = this.#stateOf(id)
+    // The leader keeps a version only in the state `waiting`. So the probe also counts with a leader that does not know it.
+    const isProbing = stored === 'waiting' && !(this.#probing?.id === id && this.#probing.hasPassed)
+    const state = isProbing ? 'installing' : stored
     return {
       state,
       error: cut(state === 'failed' ? (this.#preparing?.failure ?? '') : read('reason') || this.#rebootFailure),

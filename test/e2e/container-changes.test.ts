@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
 import { Disk } from '../chaos/disk.ts'
-import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 
 const IMAGE = 'box:1'
 /** Answers each query with 192.0.2.99. */
@@ -64,6 +64,17 @@ test('a power cut right after run, network connect, stop or rm undoes none of th
   await m1.docker('rm', 'kept')
   await cutPower()
   assert.equal(await list(), '')
+})
+
+test('system check starts a container and leaves nothing behind, or says why it cannot', async () => {
+  const check = () => m1.host.run(['sh', '-c', `${PRODUCT}/bin/essaim --host unix://${m1.socket} system check || true`])
+  assert.match(await check(), /test container.*has run/)
+  await m1.host.run(['mount', '--bind', '/bin/false', '/usr/bin/bwrap'])
+  const broken = await check()
+  await m1.host.run(['umount', '/usr/bin/bwrap'])
+  assert.match(broken, /MISSING.*test container/)
+  assert.equal(await m1.docker('images', '--all', '--format', '{{.Repository}}'), 'box')
+  assert.equal(await m1.docker('ps', '--all', '--quiet'), '')
 })
 
 test('a commit succeeds if its container ends meanwhile', async () => {

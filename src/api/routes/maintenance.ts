@@ -1,4 +1,4 @@
-/** The routes below `/swarm` that add, upgrade and reboot machines. Docker does not have them. */
+/** The routes that check, add, upgrade and reboot machines. Docker does not have them. */
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import type { Readable } from 'node:stream'
@@ -10,7 +10,7 @@ import {
   type MaintenanceStatus,
 } from '../../shared/api-types/maintenance.ts'
 import type { MemberState, PackageFile, ProbeReply, RebootReply } from '../../shared/api-types/maintenance.ts'
-import {
+import { explainError,
   conflict,
   failedPrecondition,
   hasCode,
@@ -34,6 +34,8 @@ export interface MaintenanceRouteDeps {
   wake(): void
   receive(source: Readable): Promise<{ readonly architecture: string; readonly digest: string }>
   tryPort(host: string, port: number, protocol: string): Promise<boolean>
+  /** Rejects with the reason if this node cannot start a container. */
+  probeStart(): Promise<void>
 }
 
 const DEFAULT_TIMEOUT_MS = 5 * 60_000
@@ -57,6 +59,7 @@ export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute
     ownRoute('POST /swarm/upgrade', (ctx) => upgrade(ctx, deps)),
     ownRoute('POST /swarm/reboot', (ctx) => reboot(ctx, deps)),
     ownRoute('POST /swarm/probe', (ctx) => probe(ctx, deps)),
+    ownRoute('POST /system/probe', () => deps.probeStart().then(() => ({}), (error: unknown) => ({ Error: explainError(error) }))),
     ownRoute('POST /swarm/packages', (ctx) => upload(ctx, deps)),
     ownRoute('GET /swarm/packages/{architecture}', (ctx) => download(ctx, deps)),
   ]

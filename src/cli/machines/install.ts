@@ -63,6 +63,8 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
     if (delivery) await machine.run(`rm -rf ${FOLDER}`).catch(() => undefined)
   }
   await machine.run('systemctl start essaimd')
+  // Only now can the checks start a container.
+  if (delivery) await check(machine, INSTALLED, options, false, 'Essaim is installed, but the machine is in no cluster')
 }
 
 const formatFinding = ({ name, detail, remedy }: Finding): string => toPlainText(`${name}: ${detail}: ${remedy}`)

@@ -3,6 +3,7 @@ import { maintenanceRoutes } from '../../api/routes/maintenance.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { unavailable } from '../../shared/base/errors.ts'
+import { createStartProbe, type StartProbeComponents } from '../../engine/start-probe.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
 import type { Peers, StreamContext } from '../../shared/peer/index.ts'
@@ -11,7 +12,7 @@ import { TermLoop } from '../node/term-loop.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 
-interface MachineNeeds {
+interface MachineNeeds extends StartProbeComponents {
   readonly control: ControlClient
   readonly peers: Peers
   readonly swarm: SwarmNode
@@ -26,14 +27,18 @@ const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
 export function createMachinesPart(
   { clock, logger }: Basics,
-  { control, peers, swarm, proxy }: MachineNeeds,
+  { control, peers, swarm, proxy, engine, images, plane }: MachineNeeds,
 ): NodePart {
   const stopping = new AbortController()
   const code = () => import('../../machines/index.ts')
+  const probe = createStartProbe({ engine, images, plane })
   const own = {
+    clock,
     peers,
     hasPackage: PRODUCT_ROOT === '/usr/lib/essaim',
     signal: stopping.signal,
+    probe,
+    runsContainers: () => engine.counts().running > 0,
     proxyProblem: async () => (await proxy.report()).Problem,
   }
   let loaded: Promise<ThisMachine> | undefined
@@ -67,6 +72,7 @@ export function createMachinesPart(
       control,
       peers,
       nodeId,
+      probeStart: probe,
       wake: () => void peers.call(leaderId(), 'machine.wake', {}).catch(() => undefined),
       receive: async (source) => (await machine()).receive(source),
       tryPort: async (...target) => (await code()).tryPort(...target),

@@ -170,7 +170,7 @@ export function judgeControlGroups(mountinfo: string, unified: string): Judgemen
   const remedy =
     version === 1
       ? 'mount the hierarchies below /sys/fs/cgroup, or boot with systemd.unified_cgroup_hierarchy=1'
-      : 'remove cgroup_disable= from the command line of the kernel'
+      : 'remove cgroup_disable= from the command line of the kernel; on a Raspberry Pi, add cgroup_enable=memory to /boot/firmware/cmdline.txt'
   if (version === 1 && first.size === 0) return unfit('no hierarchy is mounted', 'mount -t cgroup2 none /sys/fs/cgroup')
   if (missing(NEEDED[version]).length > 0)
     return unfit(`version ${version} without ${missing(NEEDED[version]).join(', ')}`, remedy)

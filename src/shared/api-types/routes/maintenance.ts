@@ -136,6 +136,14 @@ export const MAINTENANCE_ROUTES = {
     long: true,
     download: 'application/vnd.debian.binary-package',
   },
+  /** Unpacks a small image on this node, runs it on the default bridge, and removes both. */
+  'POST /system/probe': {
+    role: 'admin',
+    reply: z.object({
+      /** Why no container could start. Missing after a success. */
+      Error: z.optional(z.string()),
+    }),
+  },
   /** Returns the programs of this node from which `essaim migrate` makes the image of its helpers. */
   'GET /migration/programs': { role: 'admin', download: 'application/gzip' },
 } satisfies RouteTable
