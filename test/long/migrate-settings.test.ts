@@ -107,7 +107,7 @@ after(() => cluster[Symbol.asyncDispose]())
 
 test('after Ctrl-C, which also ends tee and ssh, the project runs in Docker again and has saved its state', async () => {
   const overSsh = move.replace('essaim', `essaim --host ssh://root@${m1.address}${m1.socket}`)
-  const line = `bash -c 'trap : INT; ${overSsh} 2>&1 | tee /dev/null; exit \${PIPESTATUS[0]}'`
+  const line = `bash -c 'trap : INT; ${overSsh} | tee /dev/null; exit \${PIPESTATUS[0]}'`
   const { status, stdout } = await laptop.run(line, { interrupt: [/Copy the rest/, 'SIGINT'] })
   assert.equal(status, 130)
   assert.match(stdout, /shop_db: its cpu_shares has no effect/)

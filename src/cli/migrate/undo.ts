@@ -1,4 +1,5 @@
 /** Returns to Docker: removes the new services, and starts the old ones on the data that they have left. */
+import { setTimeout as delay } from 'node:timers/promises'
 import type { Service } from '../../shared/api-types/swarm.ts'
 import { failedPrecondition, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -17,6 +18,7 @@ import { describeWrites } from './transfer/measure.ts'
 /** A short time limit for the new tasks must not cut the way back short. */
 const MIN_TIMEOUT_MS = 120_000
 const MAX_ATTEMPTS = 4
+const RETRY_PAUSE_MS = 500
 
 /** Users paste this into a shell, and the name of a stack is any label in Docker. */
 export const undoCommand = ({ options }: MigrationSession, names: readonly string[]): string =>
@@ -152,7 +154,7 @@ const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =
 export async function goBack(session: MigrationSession, migration: Migration): Promise<void> {
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
   const patient = ignoringInterrupts({ ...session, waiting: { ...session.waiting, timeoutMs } })
-  const failures = await withRetries(() => switchBack(patient, migration)).catch((cause: unknown) => {
+  const failures = await withRetries(session, () => switchBack(patient, migration)).catch((cause: unknown) => {
     const advice = `Neither side may be serving. Try again with: ${undoCommand(session, migration.names)}`
     throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
   })
@@ -161,12 +163,15 @@ export async function goBack(session: MigrationSession, migration: Migration): P
 }
 
 /** Each Ctrl-C also ends the ssh processes, and with them the requests that they carry. */
-async function withRetries<T>(work: () => Promise<T>): Promise<T> {
+async function withRetries<T>({ source }: MigrationSession, work: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     try {
       return await work()
     } catch (error) {
       if (attempt === MAX_ATTEMPTS || hasCode(error, 'migrate-timeout')) throw error
+      // The idle connections have ended too, and each would fail one more attempt.
+      source.close()
+      await delay(RETRY_PAUSE_MS)
     }
   }
 }

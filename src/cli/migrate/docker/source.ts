@@ -116,6 +116,7 @@ export class DockerSource {
     return this.nodes.find(({ id }) => id === nodeId)?.hostname ?? nodeId
   }
 
+  /** Closes the connections over ssh. A later request opens a new one. */
   close(): void {
     for (const agent of this.#agents) agent.destroy()
   }

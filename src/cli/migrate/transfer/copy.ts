@@ -108,10 +108,15 @@ async function copyItem(original: MountedItem, copy: MountedItem, { isLive, onBy
   const { item, path } = original
   // With the slash, rsync copies what is in the folder.
   const source = item.isFile ? path : `${path}/`
-  const [sender, receiver] = await Promise.all([
+  const starts = [
     execute(original.shell, bash(SEND, path, posix.basename(path)), waiting),
     execute(copy.shell, bash(RECEIVE, copy.path, source, String(isLive)), waiting),
-  ])
+  ] as const
+  const [sender, receiver] = await Promise.all(starts).catch(async (error: unknown) => {
+    // The other program would wait for its partner for ever.
+    await Promise.allSettled(starts.map(async (start) => (await start).input.destroy()))
+    throw error
+  })
   const [sent, received] = await Promise.allSettled([
     relay(sender, receiver, onBytes),
     relay(receiver, sender, onBytes),
