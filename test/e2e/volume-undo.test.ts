@@ -174,3 +174,14 @@ test('a restore brings deleted rows back, and its undo asks at a terminal', asyn
     assert.equal(await readOrders(), orders)
   }
 })
+
+test('a database comes back after its stack and its replicated volume were removed, and its node has crashed', async () => {
+  await m1.docker('stack', 'rm', 'shop')
+  await eventually('the removal', () => w1.docker('volume', 'rm', 'shop_db'))
+  await w1.killDaemon('SIGKILL')
+  await w1.startDaemon()
+  await untilGone('shop_db')
+  await eventually('the restore', () => shell.run('essaim volume restore shop_db'))
+  await shell.run('docker stack deploy -c compose.yaml shop')
+  assert.equal(await readOrders(), '4')
+})

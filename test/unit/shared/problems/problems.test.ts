@@ -297,6 +297,10 @@ const TROUBLED: Readonly<Record<string, readonly [Scene, RegExp]>> = {
     },
     /m1 is filling up: 50000 of 1000000 inodes are free: .* volume mail \(4MB in 900000 files\)/,
   ],
+  'a removed volume that has yielded to live data': [
+    { request: { reports: [{ nodeId: 'm1', lostPoints: ['the removed volume mail'] }] } },
+    /m1 has deleted data .* the removed volume mail/,
+  ],
   'a disk that fills': [
     { request: { reports: [{ nodeId: 'm1', freeBytes: 1e9, totalBytes: 20e9 }] } },
     /m1 is filling up: 1GB of 20GB are free/,
