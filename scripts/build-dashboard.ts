@@ -3,6 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { build, type Metafile } from 'esbuild'
+import { NO_ZOD } from './no-zod.ts'
 
 const SOURCE = join(import.meta.dirname, '../dashboard')
 const MAIN = 'src/main.tsx'
@@ -19,6 +20,7 @@ export async function buildDashboard(target: string): Promise<void> {
     loader: { '.svg': 'copy', '.woff2': 'file' },
     target: ['chrome122', 'firefox131', 'safari18'],
     format: 'esm',
+    plugins: [NO_ZOD],
     bundle: true,
     splitting: true,
     minify: true,

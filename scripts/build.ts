@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { build, type BuildOptions, type Plugin } from 'esbuild'
 import { MANAGER_NODE_FLAGS } from '../src/daemon/manager/launch.ts'
 import { buildDashboard } from './build-dashboard.ts'
+import { NO_ZOD } from './no-zod.ts'
 
 const root = join(import.meta.dirname, '..')
 
@@ -110,6 +111,7 @@ async function buildClient(): Promise<void> {
     entryPoints: [{ in: CLIENT, out: 'essaim-client' }],
     outdir: staged,
     format: 'cjs',
+    plugins: [NO_ZOD],
     outExtension: { '.js': '.cjs' },
     minifyWhitespace: true,
     define: { 'import.meta.dirname': '__dirname', ...NO_WS_ADDONS },

@@ -18,7 +18,7 @@ run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
   sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest-data slowest-stacks slowest-cluster
-  long-data long-replication long-stacks long-machines long-cluster long-undo
+  long-data long-replication long-stacks long-machines long-cluster long-undo openapi
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
 step_of() {
@@ -45,6 +45,7 @@ command_of() {
     sim) echo "failed=0; for each in 'raft $(seeds 10)' 'cluster $(seeds 5)' 'roles $(seeds 100)' 'volumes $(seeds 10)'" \
       "'releases $(seeds 3)' 'replication $(seeds 200)'; do npm run -s sim -- --part \$each || failed=1; done; [ \$failed = 0 ]" ;;
     fuzz) echo "test/kit/own-machine.sh fuzz-$seed npm run -s fuzz -- --all --seconds $((60 * minutes)) --seed $seed" ;;
+    openapi) echo "scripts/fuzz-openapi.sh --seed $seed --max-examples $((20 * minutes))" ;;
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;
     chaos-replicated) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $minutes --seed $((seed + 1)) --driver replicated" ;;
     seeded) echo "$seeded $run_tests $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;

@@ -24,7 +24,7 @@ const WORDS = {
   monitoring: 'history log metrics alert problem incident event status figures',
   containers: 'container engine runtime escape daemon/ unit/api unit/shared/base races device terminal plugin clients',
   images: 'image build registry dockerfile dockerignore',
-  cli: 'cli\\b command',
+  cli: 'cli\\b command own-routes',
   install: 'install package quickstart preflight machine previous-build versions releases upgrade migrate',
 }
 
