@@ -1358,7 +1358,7 @@ paths:
       requestBody:
         required: true
         content:
-          application/zstd:
+          application/octet-stream:
             schema:
               type: string
               format: binary
@@ -1776,7 +1776,7 @@ paths:
       requestBody:
         required: true
         content:
-          application/vnd.debian.binary-package:
+          application/octet-stream:
             schema:
               type: string
               format: binary

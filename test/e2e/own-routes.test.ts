@@ -53,6 +53,7 @@ const COMPOSE = `services:
     deploy:
       update_config: { monitor: 1ms }
       labels:
+        essaim.http.access-log: "true"
         traefik.http.routers.web.rule: Host(\`shop.test\`)
         traefik.http.services.web.loadbalancer.server.port: "80"
 volumes: { data: {} }
@@ -113,7 +114,8 @@ testRoutes('releases', async () => {
   await run(`mkdir site
     essaim stack env set shop WORD=one
     essaim stack deploy --detach=false -c compose.yaml shop
-    WORD=two essaim stack deploy --detach=false -c compose.yaml shop
+    essaim stack env set shop WORD=two
+    essaim stack deploy --detach=false -c compose.yaml shop
     essaim stack rollback --dry-run shop
     essaim stack history shop
     essaim service history shop_web
@@ -127,7 +129,7 @@ testRoutes('releases', async () => {
 
 testRoutes('git', async () => {
   scene.commit('blog', { 'compose.yaml': 'services: { web: { image: "base:1", deploy: { replicas: 0 } } }' })
-  await run(`essaim stack deploy --detach=false ${scene.flags('blog')} blog
+  await run(`essaim stack deploy --detach=false --git-admin ${scene.flags('blog')} blog
     essaim stack git blog`)
   await client.call('DELETE /stacks/{name}/git', { params: { name: 'blog' } })
 })

@@ -127,7 +127,7 @@ export const MAINTENANCE_ROUTES = {
   'POST /swarm/packages': {
     role: 'admin',
     long: true,
-    upload: 'application/vnd.debian.binary-package',
+    upload: 'application/octet-stream',
     reply: PackageFile,
   },
   /** Returns the package that a manager runs, for `amd64` or `arm64`. */

@@ -1,5 +1,7 @@
 /** Checks what a client has sent against a schema. An error names the first wrong field, and never its value. */
 import * as z from 'zod/mini'
+// As a value, `z.core` would bring all of zod into the daemon's bundle.
+import { toDotPath } from 'zod/v4/core'
 import { invalidArgument } from '../../base/errors.ts'
 import type { Infer } from './declaration.ts'
 
@@ -46,7 +48,7 @@ function checkField(schema: Schema, value: unknown, path: Path): unknown {
 }
 
 function badField(path: Path, problem: string): Error {
-  const field = z.core.toDotPath(path).slice(0, MAX_FIELD_LENGTH) || 'the body'
+  const field = toDotPath(path).slice(0, MAX_FIELD_LENGTH) || 'the body'
   return invalidArgument('bad-field', `invalid JSON: ${field} ${problem}`, { facts: { field } })
 }
 

@@ -330,7 +330,7 @@ export const RELEASE_ROUTES = {
     role: 'deployer',
     long: true,
     params: z.object({ tree: TREE }),
-    upload: 'application/zstd',
+    upload: 'application/octet-stream',
     reply: MissingFiles,
   },
 } satisfies RouteTable
