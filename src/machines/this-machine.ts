@@ -85,7 +85,10 @@ export class ThisMachine {
     return pipeline(createReadStream(uploadOf(architecture)), target)
   }
 
-  /** Packs the installed package, and then opens the stream. */
+  /**
+   * Packs the installed package, and then opens the stream.
+   * @throws failed-precondition `no-package`
+   */
   async sendInstalled(open: () => Writable): Promise<void> {
     if (!this.#components.hasPackage)
       throw failedPrecondition('no-package', 'the manager was not installed from a Debian package')
@@ -144,7 +147,10 @@ export class ThisMachine {
     // Builds of a checkout have the same version, so a file is installed in any case.
     if (repository && same) return writeDurably(join(folder, 'unneeded'), '')
     await this.#run(folder, `${PACK}\nsync old.deb new.deb`, 'old.deb')
-    const outcome = await this.#components.probe().then(() => 'passed', () => 'failed')
+    const outcome = await this.#components.probe().then(
+      () => 'passed',
+      () => 'failed',
+    )
     await writeDurably(join(folder, 'probe'), outcome)
     await writeDurably(join(folder, 'switch.sh'), SWITCH)
     await writeDurably(UNIT_FILE, formatUnit(join(folder, 'switch.sh')), 0o644)

@@ -139,6 +139,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
+/** @throws invalid-argument `config-only`, `no-ipv4` */
 export function toNetworkSpec(request: SwarmNetworkRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(

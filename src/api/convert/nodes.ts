@@ -38,7 +38,10 @@ function nameOf<T>(names: ReadonlyMap<string, T>, value: T): string {
   return [...names].find(([, other]) => other === value)?.[0] ?? ''
 }
 
-/** Parses an availability. An empty or missing value means active. */
+/**
+ * Parses an availability. An empty or missing value means active.
+ * @throws invalid-argument `bad-availability`
+ */
 export function parseAvailability(text: string | undefined): NodeAvailability {
   if (text === undefined || text === '') return NodeAvailability.ACTIVE
   const availability = AVAILABILITIES.get(text.toLowerCase())
@@ -47,6 +50,7 @@ export function parseAvailability(text: string | undefined): NodeAvailability {
   return availability
 }
 
+/** @throws invalid-argument `bad-role`, `bad-availability` */
 export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
   const role = ROLES.get((spec.Role ?? '').toLowerCase())
   if (role === undefined) throw invalidArgument('bad-role', `invalid Role: "${spec.Role ?? ''}"; use manager or worker`)

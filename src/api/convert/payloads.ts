@@ -50,6 +50,7 @@ function commonSpec(kind: 'secret' | 'config', json: ConfigSpecJson, version: nu
   }
 }
 
+/** @throws invalid-argument `bad-field` */
 export function secretSpecFromJson(body: unknown, version: number): SecretSpec {
   const json = SECRET_TREE.read(body, version) as SecretSpecJson
   return { ...commonSpec('secret', json, version), driver: driverFromJson(json.Driver) }
@@ -69,6 +70,7 @@ export function secretToJson(secret: Secret): SecretJson {
 
 const CONFIG_TREE = new FieldTree(CONFIG_FIELDS)
 
+/** @throws invalid-argument `bad-field` */
 export function configSpecFromJson(body: unknown, version: number): ConfigSpec {
   return commonSpec('config', CONFIG_TREE.read(body, version), version)
 }

@@ -48,6 +48,7 @@ export class FieldTree {
    * or false.
    *
    * @param current the object as the newest API version shows it
+   * @throws invalid-argument `bad-field`, `refused-field`
    */
   readUpdate(value: unknown, version: number, current: unknown): Readonly<Record<string, unknown>> {
     return keepUnknownFields(

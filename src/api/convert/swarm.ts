@@ -81,7 +81,10 @@ function apiExternalCa(ca: ExternalCa): {
   }
 }
 
-/** Merges a request into the current spec. Omitted fields do not change. */
+/**
+ * Merges a request into the current spec. Omitted fields do not change.
+ * @throws invalid-argument `certificate-expiry`
+ */
 export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): ClusterSpec {
   const base = before ?? ClusterSpec.fromPartial({ taskHistoryLimit: DEFAULT_HISTORY_LIMIT })
   const ca = given.CAConfig ?? {}
@@ -174,7 +177,10 @@ function toDriver(driver: {
   return { name: driver.Name ?? '', options: { ...driver.Options } }
 }
 
-/** Checks that the VXLAN port is in swarmkit's range. 0 means the default port. */
+/**
+ * Checks that the VXLAN port is in swarmkit's range. 0 means the default port.
+ * @throws invalid-argument `data-path-port`
+ */
 export function checkDataPathPort(port: number): void {
   if (port !== 0 && (!Number.isInteger(port) || port < 1024 || port > 49_151)) {
     throw invalidArgument('data-path-port', `Datapath port number is not in valid range (1024-49151) : ${String(port)}`)
@@ -183,6 +189,7 @@ export function checkDataPathPort(port: number): void {
 
 /**
  * Checks that the pools are IPv4 networks in CIDR notation, and at least as large as the subnets to allocate from them.
+ * @throws invalid-argument `subnet-size`, `address-pool`
  */
 export function checkAddressPool(pools: readonly string[], subnetSize: number): void {
   if (subnetSize !== 0 && (!Number.isInteger(subnetSize) || subnetSize < 1 || subnetSize > 29)) {

@@ -18,6 +18,7 @@ export function parseVersion(ctx: RouteContext, kind: string): number {
   return Number(text)
 }
 
+/** @throws invalid-argument `no-body` */
 export async function requiredBody(ctx: RouteContext): Promise<unknown> {
   const body = await ctx.body()
   if (body === undefined || body === null)

@@ -58,6 +58,7 @@ export class ClusterMetrics {
     })
   }
 
+  /** @throws invalid-argument `bad-parameter`; not-found `service-not-found` */
   async series(ctx: RouteCall<'GET /metrics/series'>): Promise<MetricsHistory> {
     const { clock, control, peers, recorder } = this.#deps
     const metrics = ctx.query.metrics?.split(',').map((name) => parseChoice('metrics', name, METRIC_NAMES))

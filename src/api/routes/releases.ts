@@ -113,7 +113,10 @@ async function readRequest(
   return await toReleaseRequest(ctx, deps, stack, ctx.body)
 }
 
-/** Checks a request whose fields have their types, and pins its images with the caller's rights. */
+/**
+ * Checks a request whose fields have their types, and pins its images with the caller's rights.
+ * @throws invalid-argument `bad-release`; failed-precondition `network-scope`, `image-unavailable`
+ */
 export async function toReleaseRequest(
   ctx: ReleaseCaller,
   deps: ReleaseRouteDeps,

@@ -231,7 +231,10 @@ export function parseRestartPolicy(text: string): Json {
   return { Name, MaximumRetryCount: Number(count ?? 0) }
 }
 
-/** Converts `host:ip` and `host=ip` to `host:ip`. */
+/**
+ * Converts `host:ip` and `host=ip` to `host:ip`.
+ * @throws invalid-argument `flag`
+ */
 export function extraHost(text: string): string {
   const found = /^([^:=]+)[:=](.+)$/.exec(text)
   if (found?.[1] === undefined || found[2] === undefined)

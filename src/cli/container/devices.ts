@@ -15,7 +15,10 @@ export interface Device {
 
 const isMode = (text: string): boolean => /^[rwm]+$/.test(text) && new Set(text).size === text.length
 
-/** Parses `/dev/a`, `/dev/a:rw`, `/dev/a:/dev/b`, `/dev/a:/dev/b:rwm` or a CDI name. */
+/**
+ * Parses `/dev/a`, `/dev/a:rw`, `/dev/a:/dev/b`, `/dev/a:/dev/b:rwm` or a CDI name.
+ * @throws invalid-argument `device`
+ */
 export function parseDevice(text: string): Device {
   const parts = isDeviceName(text) ? [text] : text.split(':')
   const [source = '', second, third] = parts
@@ -76,7 +79,10 @@ function parseCount(text: string, value: string): number {
   return Number(value)
 }
 
-/** Parses `all`, `2`, `device=0` or `"device=0,1",capabilities=utility`. */
+/**
+ * Parses `all`, `2`, `device=0` or `"device=0,1",capabilities=utility`.
+ * @throws invalid-argument `flag`
+ */
 export function parseGpus(text: string): DeviceRequest {
   const request: DeviceRequest = { Driver: '', Count: 0, DeviceIDs: null, Capabilities: [['gpu']], Options: {} }
   let counted = false

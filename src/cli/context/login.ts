@@ -119,7 +119,10 @@ async function useKey({ configDir, signal }: Cli, context: string): Promise<void
   await createEngineClient(endpoint, { others }).call('GET /whoami', { signal })
 }
 
-/** Replaces the key of the context in use. */
+/**
+ * Replaces the key of the context in use.
+ * @throws failed-precondition `no-key`
+ */
 export async function renewKey(cli: Cli): Promise<UserCertificateReply> {
   const { configDir } = cli
   const context = contextInUse(configDir, cli.env, cli.context)

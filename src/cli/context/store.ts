@@ -35,6 +35,7 @@ const contextId = (name: string): string => createHash('sha256').update(name).di
 export const metaFolder = (configDir: string, name: string): string => join(configDir, 'contexts/meta', contextId(name))
 export const tlsFolder = (configDir: string, name: string): string => join(configDir, 'contexts/tls', contextId(name))
 
+/** @throws invalid-argument `context` */
 export function checkContextName(name: string): void {
   if (name === '') throw invalidArgument('context', 'context name cannot be empty')
   if (name === DEFAULT_CONTEXT) throw invalidArgument('context', '"default" is a reserved context name')
@@ -45,6 +46,7 @@ export function checkContextName(name: string): void {
     )
 }
 
+/** @throws invalid-argument `context` */
 export function hasContext(configDir: string, name: string): boolean {
   return readMeta(configDir, name) !== undefined
 }
@@ -76,6 +78,7 @@ export function readContext(configDir: string, name: string): ContextMeta {
   return meta
 }
 
+/** @throws invalid-argument `context` */
 export function listContexts(configDir: string): readonly ContextMeta[] {
   const folder = join(configDir, 'contexts/meta')
   try {

@@ -32,6 +32,7 @@ export class Flags {
     return Array.isArray(value) ? (value as readonly string[]) : undefined
   }
 
+  /** @throws invalid-argument `flag` */
   integer(name: string): number | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined
@@ -39,6 +40,7 @@ export class Flags {
     return Number(text)
   }
 
+  /** @throws invalid-argument `flag` */
   decimal(name: string): number | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined

@@ -74,6 +74,7 @@ const ALIASES: Readonly<Record<string, string>> = {
  * Parses a mount.
  *
  * @param option name of the flag, for errors
+ * @throws invalid-argument `flag`
  */
 export function parseMount(text: string, option = 'mount'): MountSpec {
   const draft: Draft = { type: 'volume', bind: {}, volume: {}, tmpfs: {}, image: {} }

@@ -5,6 +5,7 @@ import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 /**
  * Returns a security option. Replaces the path of a seccomp profile by its content, because the engine may run on
  * another machine.
+ * @throws invalid-argument `security-opt`
  */
 export function securityOption(option: string): string {
   const file = /^seccomp[=:](.+)$/.exec(option)?.[1]

@@ -13,6 +13,7 @@ export interface FileIdLookup {
   config(name: string): Promise<string>
 }
 
+/** @throws invalid-argument `env-file` */
 export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly string[] {
   let text: string
   try {
@@ -34,7 +35,10 @@ export function withoutHost(lines: readonly string[], text: string): readonly st
   })
 }
 
-/** Returns the fields of a health check that the flags set. An empty command selects the command of the image. */
+/**
+ * Returns the fields of a health check that the flags set. An empty command selects the command of the image.
+ * @throws invalid-argument `flag`
+ */
 export function parseHealth(flags: Flags): Json | undefined {
   const test = flags.text('health-cmd')
   const timing = given({
@@ -142,6 +146,7 @@ export function parseCredentialSpec(text: string): Json {
   return { [found[1]]: text.slice(found[0].length) }
 }
 
+/** @throws invalid-argument `flag` */
 export function checkEnv(flags: Flags, name: string): void {
   const bad = (flags.list(name) ?? []).find((entry) => entry === '' || entry.startsWith('='))
   if (bad !== undefined) throw flagError(name, bad, `invalid environment variable: ${bad}`)

@@ -16,7 +16,10 @@ import { Flags } from '../parse/given-flags.ts'
 const badOption = (flag: string, value: unknown, allowed: string): Error =>
   invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
 
-/** Returns undefined if the flag was not given. */
+/**
+ * Returns undefined if the flag was not given.
+ * @throws invalid-argument `bad-option`
+ */
 export function parseOption(
   options: OptionValues,
   flag: string,
@@ -41,6 +44,7 @@ export const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--workers-only', bool: true, help: 'Keep the tasks off the managers' },
 ]
 
+/** @throws invalid-argument `bad-option` */
 export function parseLimits(options: OptionValues, old: NonNullable<UserSpecJson['Limits']> = {}): object {
   const size = (flag: string) => parseOption(options, flag, 'a size such as 4G', sizeBytes)
   return {
@@ -56,6 +60,7 @@ export function parseLimits(options: OptionValues, old: NonNullable<UserSpecJson
  * Changes the role, grants and limits of a user or of a stack's account.
  *
  * @param suffixes of the flags that add and remove a grant, as in `--port-add`
+ * @throws invalid-argument `bad-option`
  */
 export async function updateGrants(
   cli: Cli,

@@ -50,6 +50,7 @@ export function networkSettings(configuration: Configuration): Partial<NetworkPl
   }
 }
 
+/** @throws invalid-argument `configuration` */
 export function engineSettings(configuration: Configuration): Partial<EngineOptions> {
   return {
     defaultUlimits: configuration.ulimits.map(({ name, soft, hard }) => ({ Name: name, Soft: soft, Hard: hard })),

@@ -12,7 +12,10 @@ export interface CallingNode {
 /** Time limit per manager. It is longer than the election of a new leader. */
 const CALL_TIMEOUT_MS = 20_000
 
-/** Calls a manager. Tries the manager of the agent's session first, then the others. */
+/**
+ * Calls a manager. Tries the manager of the agent's session first, then the others.
+ * @throws unavailable `no-swarm`
+ */
 export async function callManager<M extends ServiceDefinitionOf[string]>(
   node: CallingNode,
   method: M,

@@ -68,6 +68,7 @@ export class SwarmState {
     return path.join(this.dir, RESTORE_FILE)
   }
 
+  /** @throws data-loss `swarm-state` */
   async read(): Promise<SwarmRecord | undefined> {
     const file = path.join(this.dir, 'state.json')
     const text = readWithSpare(file)

@@ -185,7 +185,10 @@ export class SwarmNode {
     return nodeId
   }
 
-  /** Creates a new cluster from a backup, with this node as its only manager. Resolves with the node's id. */
+  /**
+   * Creates a new cluster from a backup, with this node as its only manager. Resolves with the node's id.
+   * @throws if this node is already in a swarm
+   */
   async restore(request: RestoreParameters): Promise<string> {
     if (this.#membership.record) throw alreadyInSwarm()
     backupKeyBytes(request.key)

@@ -37,7 +37,10 @@ export interface ApiListeners {
   close(): Promise<void>
 }
 
-/** Checks the settings without changing anything: invalid combinations of flags, unreadable files, an unknown group. */
+/**
+ * Checks the settings without changing anything: invalid combinations of flags, unreadable files, an unknown group.
+ * @throws failed-precondition `no-passed-sockets`; invalid-argument `insecure-tcp`, `group`
+ */
 export function checkListeners(options: ListenerOptions): void {
   for (const host of options.hosts) planListeners(host, options)
   if (options.group !== '') groupId(options.group)

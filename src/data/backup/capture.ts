@@ -126,7 +126,10 @@ export async function copyOnce(
     copy.since = await copyFolder(copy.source, copy.target, { ...options, clock, since: copy.since })
 }
 
-/** Runs `work` while no container can write to the volumes. Fails if one could. */
+/**
+ * Runs `work` while no container can write to the volumes. Fails if one could.
+ * @throws failed-precondition `volume-changed`
+ */
 export async function whileUnchanged(
   { clock, disk, engine, volumes }: Omit<CaptureComponents, 'workspace'>,
   wanted: readonly WantedVolume[],

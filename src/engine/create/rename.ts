@@ -5,7 +5,10 @@ import type { EngineContext } from '../context.ts'
 import { renameLinkTarget } from '../network/links.ts'
 import { networkKind } from '../network/networks.ts'
 
-/** Runs in the container's queue. */
+/**
+ * Runs in the container's queue.
+ * @throws conflict `container-removing`; invalid-argument `bad-container-name`
+ */
 export async function rename(context: EngineContext, container: Container, name: string): Promise<void> {
   const oldName = container.facts.name
   if (container.removing) throw conflict('container-removing', 'container is marked for removal and cannot be renamed')
@@ -19,6 +22,7 @@ export async function rename(context: EngineContext, container: Container, name:
   await context.records.sync(container.id)
   if (container.running && networkKind(container) === 'sandbox')
     await context.options.plane.renameSandbox(container.id, bare)
-  for (const { taskId } of container.progress.attachments ?? []) await context.options.clusterNetworks?.rename(taskId, bare)
+  for (const { taskId } of container.progress.attachments ?? [])
+    await context.options.clusterNetworks?.rename(taskId, bare)
   context.events.container(container, 'rename', { oldName: `/${oldName}` })
 }

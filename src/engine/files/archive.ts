@@ -54,6 +54,7 @@ export async function getArchive(
   return { stat, archive: archive.once('close', () => reading.dispose()) }
 }
 
+/** @throws permission-denied `read-only` */
 export async function putArchive(
   context: EngineContext,
   copy: Copy,

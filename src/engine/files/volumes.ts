@@ -27,7 +27,10 @@ const MS_NOSUID = 2
 const MS_NODEV = 4
 const MS_NOEXEC = 8
 
-/** Creates missing volumes, and adds a reference to each. `releaseVolumes` removes the references. */
+/**
+ * Creates missing volumes, and adds a reference to each. `releaseVolumes` removes the references.
+ * @throws invalid-argument `bad-mount`; permission-denied `foreign-volume`
+ */
 export async function adoptVolumes(
   { volumes, clock }: { readonly volumes: VolumeService; readonly clock: Clock },
   containerId: string,
@@ -126,7 +129,10 @@ interface MountContext {
   readonly clock: Clock
 }
 
-/** Mounts the volumes, and copies the image's files into empty ones. */
+/**
+ * Mounts the volumes, and copies the image's files into empty ones.
+ * @throws invalid-argument `bad-mount`
+ */
 export async function mountSources(
   volumes: VolumeService,
   container: Container,

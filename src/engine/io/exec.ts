@@ -132,6 +132,7 @@ export class ExecTable {
     return exec
   }
 
+  /** @throws conflict `exec-ended`, `exec-running`, `container-not-running`, `container-paused` */
   async start(id: string, options: ExecStartOptions, signal: AbortSignal): Promise<AttachedStreams | undefined> {
     const exec = this.#get(id)
     if (exec.state === 'ended') throw conflict('exec-ended', `Error: Exec command ${id} has already run`)
@@ -255,6 +256,7 @@ export class ExecTable {
     }
   }
 
+  /** @throws conflict `exec-not-running` */
   async resize(id: string, height: number, width: number): Promise<void> {
     const exec = this.#get(id)
     // Clients send the size as soon as they are connected, which may be before the terminal exists.

@@ -129,6 +129,10 @@ export class LogRotation {
   }
 }
 
+/**
+ * @throws conflict `container-paused`, `container-restarting`, `container-not-running`; invalid-argument
+ *   `no-stream`; not-implemented if its logs are wanted and cannot be read
+ */
 export async function attach(
   context: EngineContext,
   container: Container,

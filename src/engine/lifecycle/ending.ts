@@ -44,6 +44,7 @@ export class Ending {
     this.#eraser = eraser
   }
 
+  /** @throws not-modified if the container does not run */
   async stop(container: Container, options: StopOptions): Promise<void> {
     // A stop takes precedence over a restart in progress.
     container.restarts = 0
@@ -165,6 +166,7 @@ export class Ending {
     }
   }
 
+  /** @throws conflict `container-stopped` */
   async restart(container: Container, options: StopOptions): Promise<void> {
     await settled(container)
     await this.#settleRestart(container)
@@ -192,7 +194,10 @@ export class Ending {
     this.#context.events.container(container, 'restart')
   }
 
-  /** @param reference the container as the user named it */
+  /**
+   * @param reference the container as the user named it
+   * @throws conflict `container-not-running`
+   */
   async kill(container: Container, reference: string, signal: string): Promise<void> {
     const number = signalNumber(signal)
     await settled(container)
@@ -213,7 +218,10 @@ export class Ending {
     if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_TIMEOUT_MS)
   }
 
-  /** @param reference the container as the user named it */
+  /**
+   * @param reference the container as the user named it
+   * @throws conflict `removal-in-progress`
+   */
   async remove(container: Container, reference: string, options: ContainerRemoveOptions): Promise<void> {
     if (container.removing) throw removalInProgress(reference)
     // Use the queue, so that no start is in progress or begins while `markRemoving` checks the state.

@@ -11,6 +11,7 @@ import { updateHostFiles } from './host-files.ts'
 import { openLinks } from './links.ts'
 import { checkEndpoint, checkNotIngress, endpointRequest, networkKind, requireNetwork } from './networks.ts'
 
+/** @throws conflict `private-network`, `no-sandbox`, `host-network`, `shared-network` */
 export async function connectNetwork(
   context: EngineContext,
   container: Container,
@@ -131,6 +132,7 @@ function endpointsWithout({ facts }: Container, { id, name }: NetworkName): Read
 const isConnected = (container: Container, network: NetworkName): boolean =>
   Object.keys(endpointsWithout(container, network)).length < Object.keys(container.facts.endpoints).length
 
+/** @throws conflict `host-network` */
 export async function disconnectNetwork(
   context: EngineContext,
   container: Container,

@@ -62,6 +62,7 @@ export function endpointsByName(
   return Object.fromEntries(endpoints)
 }
 
+/** @throws not-found `no-such-network` */
 export function sandboxRequest(container: Container, plane: NetworkPlane, dns: DnsDefaults): SandboxRequest {
   const { facts } = container
   const { hostConfig, config } = facts

@@ -23,6 +23,7 @@ export function parsePort(text: string): { readonly port: number; readonly proto
   return { port, protocol: lower as PortProtocol }
 }
 
+/** @throws invalid-argument `bad-port` */
 export function portBindings(hostConfig: HostConfig): readonly HostPortBinding[] {
   return Object.entries(hostConfig.PortBindings ?? {}).flatMap(([text, bindings]) => {
     const { port, protocol } = parsePort(text)
@@ -54,6 +55,7 @@ function hostPorts(text: string): { readonly hostPort: number; readonly hostPort
   return { hostPort: start, ...(end > start ? { hostPortEnd: end } : {}) }
 }
 
+/** @throws invalid-argument `bad-port` */
 export function exposedPorts(
   config: ContainerConfig,
 ): readonly { readonly protocol: PortProtocol; readonly containerPort: number }[] {
@@ -77,7 +79,10 @@ export function portMap(config: ContainerConfig, published: readonly HostPortBin
   return map
 }
 
-/** Returns the `Ports` field of `docker ps`. */
+/**
+ * Returns the `Ports` field of `docker ps`.
+ * @throws invalid-argument `bad-port`
+ */
 export function portList(config: ContainerConfig, published: readonly HostPortBinding[]): readonly Port[] {
   const open = exposedPorts(config)
     .filter(

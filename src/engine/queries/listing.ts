@@ -75,7 +75,10 @@ export class Listing {
   }
 }
 
-/** Removes stopped containers. @param remove must refuse a container that is running again */
+/**
+ * Removes stopped containers. @param remove must refuse a container that is running again
+ * @throws invalid-argument `bad-filter`
+ */
 export async function prune(
   context: EngineContext,
   filters: Filters,

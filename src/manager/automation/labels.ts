@@ -17,13 +17,17 @@ export class LabelReader {
     return Object.keys(this.#labels).filter((name) => name === prefix || name.startsWith(`${prefix}.`))
   }
 
-  /** Refuses misspelled labels, which would otherwise have no effect without anyone noticing. */
+  /**
+   * Refuses misspelled labels, which would otherwise have no effect without anyone noticing.
+   * @throws invalid-argument `bad-label`
+   */
   allowOnly(prefix: string, suffixes: readonly string[]): void {
     const known = suffixes.map((suffix) => prefix + suffix)
     const unknown = this.under(prefix).find((name) => !known.includes(name))
     if (unknown !== undefined) throw badLabel(unknown, `unknown label; use ${known.join(', ')}`)
   }
 
+  /** @throws invalid-argument `bad-label` */
   text(name: string): string | undefined {
     const text = this.#labels[name]
     if ((text?.length ?? 0) > MAX_VALUE_LENGTH) throw badLabel(name, `longer than ${MAX_VALUE_LENGTH} characters`)

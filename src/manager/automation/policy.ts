@@ -29,7 +29,10 @@ const OWN_PREFIXES = ['essaim.scale', 'essaim.schedule', UPDATE]
 /** Cache: the loops read the policies every second, and specs are immutable. */
 const parsed = new WeakMap<ServiceSpec, Policies>()
 
-/** Returns the policies of a stored spec. Returns none if an earlier version of Essaim accepted invalid labels. */
+/**
+ * Returns the policies of a stored spec. Returns none if an earlier version of Essaim accepted invalid labels.
+ * @throws invalid-argument `bad-label`
+ */
 export function parsePolicies(spec: ServiceSpec | undefined): Policies {
   if (spec === undefined) return {}
   try {

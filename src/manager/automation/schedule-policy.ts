@@ -74,7 +74,10 @@ export function cronjobWarnings(labels: LabelReader, spec: ServiceSpec): readonl
   return warnings
 }
 
-/** Reads a cron expression or `@every DURATION`, with an optional `TZ=ZONE` before it. */
+/**
+ * Reads a cron expression or `@every DURATION`, with an optional `TZ=ZONE` before it.
+ * @throws invalid-argument `bad-label`
+ */
 export function readTimes(labels: LabelReader, name: string): Times {
   const [, prefixed, expression = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(labels.text(name)?.trim() ?? '') ?? []
   if (expression === '') throw badLabel(name, 'missing; set a cron expression such as "0 3 * * *"')

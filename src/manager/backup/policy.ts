@@ -45,7 +45,10 @@ const NO_POLICY: BackupPolicy = { excluded: [], excludesPath: () => false, test:
 /** Specs are immutable. */
 const parsed = new WeakMap<ServiceSpec, BackupPolicy>()
 
-/** Returns the policy of a stored spec. With invalid labels, everything is backed up by the cluster's rules. */
+/**
+ * Returns the policy of a stored spec. With invalid labels, everything is backed up by the cluster's rules.
+ * @throws invalid-argument `bad-label`
+ */
 export function parseBackupPolicy(spec: ServiceSpec): BackupPolicy {
   try {
     if (!parsed.has(spec)) parsed.set(spec, readPolicy(spec))

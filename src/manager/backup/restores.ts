@@ -63,6 +63,9 @@ const hostnameOf = (node: Node): string => node.description?.hostname ?? node.id
  * Starts one operation, which restores all volumes or none. The reply has the points first.
  *
  * @param node the node that the user has named
+ * @throws permission-denied `user-removed`; not-found `no-restore-point`, `no-backup`; invalid-argument
+ *   `bad-restore`, `bad-volume-name`; failed-precondition `no-restore-command`, `restore-node`, `failover-first`;
+ *   already-exists `volume-exists`
  */
 export function startRestore(
   view: WriteView,

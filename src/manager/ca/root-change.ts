@@ -21,6 +21,8 @@ export interface RootChangeComponents {
  * thrown.
  *
  * Loads the X.509 library only when a root is created or signed.
+ * @throws failed-precondition `no-cluster`, `external-to-external`, `cross-signing-failed`; invalid-argument
+ *   `external-ca-missing`
  */
 export async function changedRoot(
   components: RootChangeComponents,

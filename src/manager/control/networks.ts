@@ -70,6 +70,7 @@ export function networkHandlers({ store, random }: ControlParts) {
   }
 }
 
+/** @throws invalid-argument `bad-spec`, `subnet-overlaps`; already-exists `ingress-exists` */
 export function addNetwork(view: WriteView, id: string, spec: NetworkSpec | undefined): void {
   validateNetworkSpec(spec)
   checkNew(view, spec)
@@ -167,6 +168,7 @@ function checkNew(view: ReadView, spec: NetworkSpec): void {
   }
 }
 
+/** @throws failed-precondition `network-predefined` */
 export function checkUnused(view: ReadView, network: Network): void {
   const name = network.spec?.annotations?.name ?? ''
   if (Object.hasOwn(network.spec?.annotations?.labels ?? {}, PREDEFINED_LABEL)) {

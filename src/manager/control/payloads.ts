@@ -66,6 +66,7 @@ function validateTemplating({ templating, data }: SecretSpec | ConfigSpec): void
   if (templating?.name === 'golang') checkPayloadTemplate(data.toString('utf8'))
 }
 
+/** @throws invalid-argument `bad-spec`; not-implemented `secret-driver` */
 export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefined, author: string): void {
   validateSecretSpec(spec)
   validateOwnCertificate(spec)
@@ -73,6 +74,7 @@ export function addSecret(view: WriteView, id: string, spec: SecretSpec | undefi
   view.create('secret', { id, meta: undefined, spec, ...toAuthorField(view, spec.annotations, author) })
 }
 
+/** @throws invalid-argument `bad-spec` */
 export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefined, author: string): void {
   validateConfigSpec(spec)
   checkName(view, 'config', spec.annotations)

@@ -147,7 +147,11 @@ export function addService(view: WriteView, id: string, spec: ValidSpec, change:
   return warnings
 }
 
-/** As `addService`, for an update or a rollback. */
+/**
+ * As `addService`, for an update or a rollback.
+ * @throws failed-precondition `no-previous-spec`, `no-ingress`; invalid-argument `bad-spec`; not-implemented
+ *   `mode-change`, `rename`
+ */
 export function changeService(
   view: WriteView,
   service: Service,
@@ -156,12 +160,19 @@ export function changeService(
 ): readonly string[] {
   const { atMs } = change
   const kept = request.spec && keepMigratedData(service.spec, request.spec)
-  const next = request.rollback ? rolledBack(view, service, atMs) : withNewSpec(view, service, { ...request, spec: kept?.spec }, atMs)
+  const next = request.rollback
+    ? rolledBack(view, service, atMs)
+    : withNewSpec(view, service, { ...request, spec: kept?.spec }, atMs)
   requireIngress(view, next)
   checkHttpPorts(view, next)
   const warnings = request.rollback
     ? []
-    : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next), ...(kept?.warnings ?? [])]
+    : [
+        ...checkLabels(view, next),
+        ...portWarnings(view, next),
+        ...ignoredReplicas(service, next),
+        ...(kept?.warnings ?? []),
+      ]
   const permitted = withEmptyStart(view, withNeededSharing(view, next))
   const updated = withNextIteration(withStatuses(permitted, atMs), atMs)
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)

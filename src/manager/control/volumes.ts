@@ -102,6 +102,7 @@ export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
   }
 }
 
+/** @throws conflict `volume-busy`, `volume-in-use`; failed-precondition `node-down` */
 export function removeVolume(view: WriteView, volume: Volume, force: boolean): void {
   const { id, name, hostname } = volume
   if (volume.operation)

@@ -113,7 +113,12 @@ function unlockKeyOf(cluster: Cluster, spec: ClusterSpec, rotate: boolean, rando
   return cluster.unlockKey === '' || rotate ? newUnlockKey(random) : cluster.unlockKey
 }
 
-/** Checks the spec. The errors name the field. */
+/**
+ * Checks the spec. The errors name the field.
+ * @throws invalid-argument `cluster-name`, `certificate-expiry-too-short`, `heartbeat-negative`,
+ *   `heartbeat-period`, `raft-negative`, `raft-ticks`, `scheduler-strategy`, `external-ca-protocol`,
+ *   `external-ca-url`
+ */
 export function checkSpec(spec: ClusterSpec): void {
   if (spec.annotations?.name !== 'default') throw invalidArgument('cluster-name', 'swarm spec must be named "default"')
   if (spec.nodeCertExpiryNs !== 0 && spec.nodeCertExpiryNs < MIN_CERTIFICATE_LIFE_MS * 1e6) {

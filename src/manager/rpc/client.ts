@@ -108,6 +108,7 @@ export function callUnary<M extends ServiceDefinitionOf[string]>(
 /**
  * Yields the replies of a server stream. Replies are read only as fast as they are consumed, up to gRPC's window. Fails
  * like `callUnary`.
+ * @throws invalid-argument `number-too-large`
  */
 export async function* serverStream<M extends ServiceDefinitionOf[string]>(
   client: Client,

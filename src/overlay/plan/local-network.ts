@@ -120,7 +120,11 @@ function checkedConfiguration(request: NetworkRequest): NetworkRequest {
   return request
 }
 
-/** Adds the settings of the configuration network that a request refers to. */
+/**
+ * Adds the settings of the configuration network that a request refers to.
+ * @throws permission-denied `config-from-config`, `config-from-mixed`, `config-from-network`; not-found
+ *   `network-not-found`
+ */
 export function withConfiguration(request: NetworkRequest, existing: readonly NetworkDefinition[]): NetworkRequest {
   const { configFrom } = request
   if (configFrom === undefined) return request

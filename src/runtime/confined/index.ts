@@ -52,6 +52,7 @@ export interface ConfinedProgram {
   readonly ended: Promise<number>
 }
 
+/** @throws internal `program-failed`; failed-precondition `program-missing` */
 export function runConfined(request: ConfinedRequest): ConfinedProgram {
   const child = spawn('bwrap', [...sandboxArguments(request), '--', ...request.command], {
     env: { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C', ...request.env },

@@ -173,6 +173,7 @@ export function sealFile(fd: number): void {
   checked('fcntl F_ADD_SEALS', libc.fcntl(fd, F_ADD_SEALS, 'int', ALL_SEALS))
 }
 
+/** @throws the system's error */
 export function mountFilesystem(source: string, target: string, type: string, flags: number, data: string): void {
   checked(`mount ${target}`, libc.mount(source, target, type, flags, data))
 }

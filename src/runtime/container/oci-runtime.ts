@@ -151,6 +151,7 @@ export class OciRuntime {
     return join(this.#stateRoot, id, 'late-hooks')
   }
 
+  /** @throws internal `runtime-refused` */
   exec(request: ExecRequest): ConmonLaunch {
     const errorLog = join(request.folder, 'complaints')
     const args = [

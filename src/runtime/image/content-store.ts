@@ -50,6 +50,7 @@ export class ContentStore {
     await mkdir(this.#ingest, { recursive: true, mode: 0o710 })
   }
 
+  /** @throws not-found `no-such-blob` */
   path(digest: string): string {
     if (!isDigest(digest)) throw notFound('no-such-blob', `no such blob: ${digest}`)
     return join(this.#blobs, digestHex(digest))

@@ -164,6 +164,7 @@ export function manifestKind(document: unknown, contentType: string): 'index' | 
   throw malformed('manifest', `unsupported media type ${String(type)}`)
 }
 
+/** @throws invalid-argument `bad-manifest` */
 export function readManifest(document: unknown, contentType: string = MEDIA.ociManifest): ImageManifest {
   const fields = manifestFields(document)
   const layers = descriptors(fields['layers'], 'layer')
@@ -172,6 +173,7 @@ export function readManifest(document: unknown, contentType: string = MEDIA.ociM
   return { mediaType, config: descriptor(fields['config'], 'config descriptor'), layers }
 }
 
+/** @throws invalid-argument `bad-manifest` */
 export function readIndex(document: unknown): ImageIndex {
   const fields = manifestFields(document)
   return {

@@ -50,6 +50,7 @@ const EXPANSION_LIMIT: ExpansionLimit = { bytes: 8 * 2 ** 30, ratio: 100 }
  * stream.
  *
  * The returned stream fails with invalid-argument `bad-archive` when the source is damaged or exceeds the limit.
+ * @throws the error of the source
  */
 export async function decompress(
   source: Readable,
@@ -138,7 +139,10 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   return result
 }
 
-/** Returns the first bytes of a stream, and a stream that still contains them. */
+/**
+ * Returns the first bytes of a stream, and a stream that still contains them.
+ * @throws the error of the source
+ */
 export async function peek(source: Readable, count: number): Promise<{ head: Buffer; stream: Readable }> {
   const parts: Buffer[] = []
   let length = 0

@@ -66,6 +66,8 @@ export class RegistryClient {
   /**
    * Sends a request. After a 401 answer, it authorises as the registry demands and tries again. The caller must read or
    * discard the body.
+   * @throws unauthenticated `registry-unauthorized`; permission-denied `registry-denied`; not-found
+   *   `registry-not-found`; unavailable `registry-rate-limited`, `registry-failed`
    */
   async request(request: RegistryRequest): Promise<Dispatcher.ResponseData> {
     for (let attempt = 1; ; attempt += 1) {
@@ -163,7 +165,10 @@ export class RegistryClient {
     return (await this.manifest(path, tag, signal)).digest
   }
 
-  /** Returns a manifest by tag or digest. A digest is verified. */
+  /**
+   * Returns a manifest by tag or digest. A digest is verified.
+   * @throws unavailable; data-loss `wrong-digest`
+   */
   async manifest(path: string, reference: string, signal?: AbortSignal): Promise<FetchedManifest> {
     const answer = await this.request({
       method: 'GET',
@@ -185,6 +190,7 @@ export class RegistryClient {
   /**
    * Returns the first page of the manifests whose subject is `digest`. Registries without the referrers API keep the
    * list under a tag. The client must already be authorised for the repository.
+   * @throws unavailable
    */
   async referrers(path: string, digest: string, signal: AbortSignal): Promise<readonly OciDescriptor[]> {
     const get = (route: string, accept: readonly number[]): Promise<Dispatcher.ResponseData> =>
@@ -202,7 +208,10 @@ export class RegistryClient {
     return answer.statusCode === 404 ? [] : readIndex(JSON.parse(content.toString('utf8'))).manifests
   }
 
-  /** Returns a small blob and verifies its digest. */
+  /**
+   * Returns a small blob and verifies its digest.
+   * @throws data-loss `document-too-long`, `wrong-digest`; unavailable
+   */
   async document(path: string, digest: string, size: number, signal?: AbortSignal): Promise<Buffer> {
     if (size > LONGEST_MANIFEST) throw dataLoss('document-too-long', `blob ${digest} is too long for an image config`)
     const answer = await this.request({
@@ -220,6 +229,7 @@ export class RegistryClient {
     return content
   }
 
+  /** @throws unavailable; data-loss `document-too-long` */
   async tags(path: string, signal?: AbortSignal): Promise<readonly string[]> {
     const tags: string[] = []
     let remainingBytes = LONGEST_TAG_LIST

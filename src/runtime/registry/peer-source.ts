@@ -129,7 +129,10 @@ export class PeerSource implements ImageSource {
   }
 }
 
-/** Returns a manifest. Nodes do not send a media type; the one in the document applies. */
+/**
+ * Returns a manifest. Nodes do not send a media type; the one in the document applies.
+ * @throws data-loss `wrong-digest`
+ */
 export async function peerManifest(
   peer: BlobSource,
   digest: string,

@@ -115,6 +115,7 @@ async function compressed(store: ImageStore, layer: OciDescriptor, lease: Lease)
  * Uploads a blob, with retries.
  *
  * @param label id of the blob's progress messages; undefined for the config, which has none
+ * @throws unavailable `registry-no-location`
  */
 export async function pushBlob(request: PushTarget, blob: OciDescriptor, label: string | undefined): Promise<void> {
   const reportStatus = (status: string): void => {

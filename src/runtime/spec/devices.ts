@@ -41,7 +41,10 @@ const DEFAULT_RULES: readonly OciDeviceRule[] = [
   // /dev/net/tun has no rule: a container needs `--device` to open it.
 ]
 
-/** Parses a rule such as `c 1:3 rwm`, `b *:* r` or `a *:* rwm`. */
+/**
+ * Parses a rule such as `c 1:3 rwm`, `b *:* r` or `a *:* rwm`.
+ * @throws invalid-argument `bad-device-rule`
+ */
 export function parseDeviceRule(rule: string): OciDeviceRule {
   const match = /^([acb]) ([0-9]+|\*):([0-9]+|\*) ([rwm]{1,3})$/.exec(rule)
   if (!match) throw invalidArgument('bad-device-rule', `invalid device cgroup rule format: '${rule}'`)

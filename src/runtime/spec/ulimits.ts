@@ -37,6 +37,7 @@ const INFINITY = 2 ** 64
  *
  * @param defaults the daemon's defaults; the container's own values take precedence
  * @param hardCeiling the daemon's own hard limits by name, if it cannot raise them because it lacks CAP_SYS_RESOURCE
+ * @throws invalid-argument `bad-ulimit`
  */
 export function planUlimits(
   requested: readonly UlimitRequest[],

@@ -151,7 +151,10 @@ interface Accounts {
   readonly group: string
 }
 
-/** Returns the text of /etc/passwd and /etc/group, each '' when it is missing. */
+/**
+ * Returns the text of /etc/passwd and /etc/group, each '' when it is missing.
+ * @throws invalid-argument `not-a-file`
+ */
 export function readAccounts(rootFd: number, resolve = 0): Accounts {
   return {
     passwd: readText(rootFd, '/etc/passwd', MAX_ACCOUNTS_BYTES, resolve),
@@ -181,6 +184,7 @@ export function makeFolderInRoot(root: string, path: string, owner?: Owner): voi
  * Creates a folder like `makeFolderInRoot`.
  *
  * @returns a descriptor of the folder (OPEN_FOLDER) that the caller closes
+ * @throws invalid-argument `tree-too-deep`
  */
 export function openNewFolder(rootFd: number, path: string, owner?: Owner): number {
   const parts = path.split('/').filter((part) => part !== '' && part !== '.')

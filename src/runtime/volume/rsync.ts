@@ -155,7 +155,10 @@ export async function receiveFolder(
   }
 }
 
-/** Sends a folder to `receiveFolder`. The receiver learns from rsync's protocol whether all files were read. */
+/**
+ * Sends a folder to `receiveFolder`. The receiver learns from rsync's protocol whether all files were read.
+ * @throws invalid-argument `bad-request`
+ */
 export async function sendFolder(
   connection: Duplex,
   folder: string,

@@ -26,7 +26,10 @@ function chooseStack({ user }: Deployer, sent: Annotations | undefined, current:
   return stack
 }
 
-/** For networks, secrets and configs. */
+/**
+ * For networks, secrets and configs.
+ * @throws permission-denied `not-granted`
+ */
 export function claimObject<S extends NonNullable<Annotated['spec']>>(
   deployer: Deployer,
   spec: S,
@@ -37,7 +40,10 @@ export function claimObject<S extends NonNullable<Annotated['spec']>>(
   return ownerOf(labels) === '' ? { ...spec, annotations: { name, labels: { ...labels, [OWNER_LABEL]: stack } } } : spec
 }
 
-/** @param findNetwork finds a network among those that the user sees */
+/**
+ * @param findNetwork finds a network among those that the user sees
+ * @throws permission-denied `not-granted`
+ */
 export function claimService(
   caller: Deployer,
   spec: ServiceSpec,

@@ -157,6 +157,7 @@ const rolledBack = (service: Service): Service | undefined =>
  * A change that uses no more than before is always allowed, so that a user can get below a lowered limit.
  *
  * @param isRestored the service gets back a spec that it had, which may be an admin's without limits
+ * @throws permission-denied `not-granted`
  */
 export function judgeResources(
   deployer: Deployer,

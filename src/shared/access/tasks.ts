@@ -20,7 +20,10 @@ export function imagesIn(task: TaskSpec | undefined): readonly string[] {
   return container === undefined ? [] : [container.image, ...mounted.map(({ source }) => source)]
 }
 
-/** Allows `exec` and `cp` in a task that can reach no more than one that the user could deploy itself. */
+/**
+ * Allows `exec` and `cp` in a task that can reach no more than one that the user could deploy itself.
+ * @throws permission-denied `not-granted`
+ */
 export function judgeShell(
   deployer: Deployer,
   { spec, serviceAnnotations }: Pick<Task, 'spec' | 'serviceAnnotations'>,
@@ -126,7 +129,10 @@ const VOLUME_OPTIONS = new Map([
   ['replicated', ['copies', 'every', 'failover', 'wait', 'max-lag']],
 ])
 
-/** Allows a copy of a volume only if the user could mount the volume itself. */
+/**
+ * Allows a copy of a volume only if the user could mount the volume itself.
+ * @throws permission-denied `not-granted`
+ */
 export function judgeVolumeSource(deployer: Deployer, { name, labels }: Volume): void {
   const volume = { labels: { [OWNER_LABEL]: ownerOf(labels) } }
   judgeVolumeMount(deployer, Mount.fromPartial({ type: MountType.VOLUME, source: name, volume }), '')

@@ -100,6 +100,7 @@ export async function runProgram(
 /**
  * Works as `runProgram`, and blocks the thread. It is for the start of a process, the `essaim` command and the thread
  * of the kernel calls. The time limit kills only the program itself.
+ * @throws internal `program-failed`; failed-precondition `program-missing`
  */
 export function runProgramSync(program: string, args: readonly string[], options: SyncProgramOptions): ProgramResult {
   const { timeoutMs, env, input, inherit } = options

@@ -33,6 +33,7 @@ export function readBytes(folder: ComposeFolder, path: string, place?: string): 
   throw place === undefined ? invalidArgument('compose-file', problem) : errorAt(place, `${place}: ${problem}`)
 }
 
+/** @throws invalid-argument `compose-file` */
 export function readText(folder: ComposeFolder, path: string, place?: string): string {
   return new TextDecoder().decode(readBytes(folder, path, place))
 }

@@ -41,7 +41,10 @@ const MAX_DEPTH = 30
 /** Files that include each other twice would otherwise be read 2^30 times. More is an error. */
 const MAX_READS = 1_000
 
-/** @param named the files to merge. If empty, the project's file is searched as Docker Compose does it */
+/**
+ * @param named the files to merge. If empty, the project's file is searched as Docker Compose does it
+ * @throws invalid-argument `compose-file`
+ */
 export function loadComposeFiles(named: readonly string[], options: ComposeLoadOptions): ComposeFile {
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
   const [first = '-'] = files

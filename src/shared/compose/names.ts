@@ -24,7 +24,10 @@ export interface StackFile {
   readonly driver?: Record<string, unknown>
 }
 
-/** Returns an object's name in the swarm. Understands `external: true`, `external: {name: x}` and `name: x`. */
+/**
+ * Returns an object's name in the swarm. Understands `external: true`, `external: {name: x}` and `name: x`.
+ * @throws invalid-argument `compose-file`
+ */
 export function nameOf(
   kind: string,
   key: string,

@@ -27,7 +27,10 @@ export function encodeFrame(frame: Frame, maxBytes: number): Buffer {
   return bytes
 }
 
-/** Reads one frame, and leaves later bytes in the socket. To stop waiting, destroy the socket. */
+/**
+ * Reads one frame, and leaves later bytes in the socket. To stop waiting, destroy the socket.
+ * @throws resource-exhausted `message-too-large`; an error if the message is no JSON object
+ */
 export async function readFrame(socket: Socket, maxBytes: number): Promise<Frame> {
   const length = (await readBytes(socket, 4)).readUInt32BE()
   if (length > maxBytes) throw tooLarge(maxBytes)

@@ -92,7 +92,10 @@ export function checkPayloadTemplate(text: string): void {
   )
 }
 
-/** Adds the place of a template, such as `secret key`, to the errors of its expansion. */
+/**
+ * Adds the place of a template, such as `secret key`, to the errors of its expansion.
+ * @throws invalid-argument `bad-template`
+ */
 export function inPlace<T>(place: string, expand: () => T): T {
   try {
     return expand()

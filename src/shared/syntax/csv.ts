@@ -32,7 +32,10 @@ export function flagError(flag: string, text: string, why: string): Error {
   return invalidArgument('flag', `invalid argument ${JSON.stringify(text)} for "--${flag}" flag: ${why}`)
 }
 
-/** Parses a boolean field: `readonly`, `readonly=true` or `readonly=0`. */
+/**
+ * Parses a boolean field: `readonly`, `readonly=true` or `readonly=0`.
+ * @throws invalid-argument `flag`
+ */
 export function csvBool(flag: string, text: string, key: string, value: string | undefined): boolean {
   if (value === undefined || ['true', '1', 't'].includes(value.toLowerCase())) return true
   if (['false', '0', 'f'].includes(value.toLowerCase())) return false

@@ -22,7 +22,10 @@ export function envEntry(entry: string, env: Variables): readonly string[] {
   return [value === undefined ? entry : `${entry}=${value}`]
 }
 
-/** Converts `host:1.2.3.4` or `host=1.2.3.4` to `1.2.3.4 host`, the format of /etc/hosts. */
+/**
+ * Converts `host:1.2.3.4` or `host=1.2.3.4` to `1.2.3.4 host`, the format of /etc/hosts.
+ * @throws invalid-argument `flag`
+ */
 export function hostEntry(entry: string): string {
   const found = /^([^:=]+)[:=](.+)$/.exec(entry)
   if (found?.[1] === undefined || found[2] === undefined)

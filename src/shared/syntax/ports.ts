@@ -28,6 +28,7 @@ function portNumber(flag: string, text: string, value: string): number {
  * entries.
  *
  * @param option name of the flag, for errors
+ * @throws invalid-argument `flag`
  */
 export function parseServicePort(text: string, option = 'publish'): readonly PortConfigObject[] {
   return text.includes('=') ? [parseLong(text)] : parseShort(text, option)
@@ -97,7 +98,10 @@ export interface ContainerPorts {
   readonly PortBindings: Record<string, { HostIp: string; HostPort: string }[]>
 }
 
-/** Parses `-p` of containers: `[[ip:]host:]container[/protocol]`, with ranges on both sides. */
+/**
+ * Parses `-p` of containers: `[[ip:]host:]container[/protocol]`, with ranges on both sides.
+ * @throws invalid-argument `port`, `flag`
+ */
 export function parseContainerPorts(published: readonly string[], exposed: readonly string[]): ContainerPorts {
   const ports: ContainerPorts = { ExposedPorts: {}, PortBindings: {} }
   for (const text of exposed) {
@@ -132,7 +136,10 @@ function addPublished(ports: ContainerPorts, text: string): void {
   })
 }
 
-/** Converts the long form `published=8080,target=80,protocol=udp` to the short form. Returns other texts unchanged. */
+/**
+ * Converts the long form `published=8080,target=80,protocol=udp` to the short form. Returns other texts unchanged.
+ * @throws invalid-argument `flag`
+ */
 export function publishedShort(text: string): string {
   if (!text.includes('=')) return text
   const port = parseLong(text)

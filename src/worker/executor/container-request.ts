@@ -26,13 +26,17 @@ import {
   type TaskNode,
 } from '../../shared/service-spec/templates.ts'
 
+/** @throws invalid-argument `no-container` */
 export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')
     throw invalidArgument('no-container', `task ${task.id} has no container`)
   return task.spec.runtime.value
 }
 
-/** Returns the task's image, and the images that it mounts. */
+/**
+ * Returns the task's image, and the images that it mounts.
+ * @throws invalid-argument `no-container`
+ */
 export function imagesOf(task: Task): readonly string[] {
   const { image, mounts } = containerSpec(task)
   return [image, ...mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)]

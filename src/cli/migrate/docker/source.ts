@@ -46,7 +46,10 @@ export class DockerSource {
     this.#others = others.map((url) => this.#open(parseAddress(url)))
   }
 
-  /** Nodes that `--from` does not name are tried over ssh at their address in the swarm. */
+  /**
+   * Nodes that `--from` does not name are tried over ssh at their address in the swarm.
+   * @throws failed-precondition `migrate-source`; invalid-argument `migrate-source`
+   */
   async connect(): Promise<void> {
     const info = await readInfo(this.first)
     const { Swarm, Name: hostname, Architecture: architecture } = info

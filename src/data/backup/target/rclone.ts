@@ -114,7 +114,10 @@ async function createEnvironment(address: TargetAddress, target: BackupTarget, f
   return Object.fromEntries([...inherited, ['HOME', folder], ...own]) as Environment
 }
 
-/** Returns the keys that an SFTP server shows now, as lines of `known_hosts`. */
+/**
+ * Returns the keys that an SFTP server shows now, as lines of `known_hosts`.
+ * @throws unavailable `backup-target`
+ */
 export async function scanHostKeys({ host, port }: { readonly host: string; readonly port: string }): Promise<string> {
   const keys = await run('ssh-keyscan', ['-T', '15', '-p', port, host]).catch((error: unknown) => {
     if (systemErrorCode(error) === 'program-missing') throw error

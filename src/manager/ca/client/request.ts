@@ -39,6 +39,7 @@ export interface JoinAttempt {
 /**
  * Joins through the first address that answers. If a manager refuses, the attempt ends without asking the others. The
  * error `clock-is-off` says which clock is wrong.
+ * @throws invalid-argument `invalid-join-token`; unavailable `no-manager-answers`
  */
 export async function requestFirstCertificate(attempt: JoinAttempt, signal?: AbortSignal): Promise<IssuedIdentity> {
   if (attempt.token === '')
@@ -51,7 +52,10 @@ export async function requestFirstCertificate(attempt: JoinAttempt, signal?: Abo
   })
 }
 
-/** Requests a new key and certificate for a node that already has one. */
+/**
+ * Requests a new key and certificate for a node that already has one.
+ * @throws unavailable `no-manager-answers`
+ */
 export function requestRenewal(
   addresses: readonly string[],
   credentials: NodeCredentials,
@@ -63,7 +67,10 @@ export function requestRenewal(
   )
 }
 
-/** Returns the certificate status that the CA has for this node. */
+/**
+ * Returns the certificate status that the CA has for this node.
+ * @throws unavailable `no-manager-answers`
+ */
 export function fetchCertificateStatus(
   addresses: readonly string[],
   credentials: NodeCredentials,

@@ -25,7 +25,10 @@ export function validateAnnotations(annotations: Annotations | undefined): void 
     )
 }
 
-/** Validates the name of a secret or config. */
+/**
+ * Validates the name of a secret or config.
+ * @throws invalid-argument `bad-spec`
+ */
 export function validatePayloadAnnotations(annotations: Annotations | undefined): void {
   const name = annotations?.name ?? ''
   if (name === '') throw badField('Name', 'name must be provided')

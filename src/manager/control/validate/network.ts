@@ -16,6 +16,7 @@ import { PREDEFINED_LABEL } from '../../allocator/index.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
 
+/** @throws invalid-argument `bad-spec`; permission-denied `label-reserved` */
 export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec is NetworkSpec {
   if (spec === undefined) throw badField('', 'invalid argument')
   if (spec.attachable && spec.ingress) throw badField('Attachable', 'ingress network cannot be attachable')

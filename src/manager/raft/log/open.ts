@@ -17,6 +17,7 @@ export interface OpenedLog {
 
 const NO_SNAPSHOT: SnapshotMeta = { index: 0, term: 0, members: [] }
 
+/** @throws data-loss `raft-log-corrupt` */
 export async function openRaftLog(options: RaftLogOptions): Promise<OpenedLog> {
   const { disk } = options
   await removeLeftovers(disk)

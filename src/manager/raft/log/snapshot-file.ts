@@ -136,6 +136,7 @@ export class SnapshotReader {
     this.#start = start
   }
 
+  /** @throws data-loss `raft-log-corrupt`; failed-precondition `raft-key-wrong` */
   static async open(
     disk: Disk,
     keys: RaftKeys,

@@ -25,12 +25,18 @@ const SOCK_CLOEXEC = 0o2000000
 const SOL_SOCKET = 1
 const SO_SNDBUFFORCE = 32
 
-/** Calls mount(2). `data` has at most 4,095 bytes, because the kernel copies one page. */
+/**
+ * Calls mount(2). `data` has at most 4,095 bytes, because the kernel copies one page.
+ * @throws the system's error
+ */
 export function mount(source: string, target: string, type: string, flags: number, data: string): void {
   if (libc.mount(source, target, type, flags, data) !== 0) throw systemError('mount', target)
 }
 
-/** Calls mount(2) off the main thread. While containers start, the call waits for the mounts of their OCI runtimes. */
+/**
+ * Calls mount(2) off the main thread. While containers start, the call waits for the mounts of their OCI runtimes.
+ * @throws the system's error
+ */
 export async function mountLater(
   source: string,
   target: string,
@@ -43,21 +49,30 @@ export async function mountLater(
   if (result !== 0) mount(source, target, type, flags, data)
 }
 
-/** Calls umount2(2). */
+/**
+ * Calls umount2(2).
+ * @throws the system's error
+ */
 export function unmount(target: string, flags: number): void {
   if (libc.umount2(target, flags) !== 0) throw systemError('umount2', target)
 }
 
 const toCString = (bytes: string): Buffer => Buffer.from(`${bytes}\0`, 'latin1')
 
-/** Creates a character device 0:0, which overlayfs treats as a deleted file. @param path a byte string */
+/**
+ * Creates a character device 0:0, which overlayfs treats as a deleted file. @param path a byte string
+ * @throws the system's error
+ */
 export function makeWhiteout(path: string): void {
   if (libc.mknod(toCString(path), S_IFCHR, 0) !== 0) throw systemError('mknod', path)
 }
 
 export const OPAQUE = 'trusted.overlay.opaque'
 
-/** Hides everything that lower layers have in this folder. @param path a byte string */
+/**
+ * Hides everything that lower layers have in this folder. @param path a byte string
+ * @throws the system's error
+ */
 export function makeOpaque(path: string): void {
   if (libc.lsetxattr(toCString(path), OPAQUE, 'y', 1, 0) !== 0) throw systemError('lsetxattr', path)
 }
@@ -67,6 +82,7 @@ export function makeOpaque(path: string): void {
  * kernel's default applies instead.
  *
  * @returns descriptors that the caller closes
+ * @throws the system's error
  */
 export function openSocketPair(bytes: number): { readonly reader: number; readonly writer: number } {
   const fds = new Int32Array(2)
@@ -77,7 +93,10 @@ export function openSocketPair(bytes: number): { readonly reader: number; readon
   return { reader, writer }
 }
 
-/** Calls syncfs(2) off the main thread for the filesystem that contains `folder`. */
+/**
+ * Calls syncfs(2) off the main thread for the filesystem that contains `folder`.
+ * @throws the system's error
+ */
 export async function syncFilesystem(folder: string): Promise<void> {
   const fd = openSync(folder, 'r')
   try {

@@ -47,7 +47,10 @@ export function parseReply<Name extends CallName>(name: Name, reply: unknown): R
   return parseMessage(NODE_CALLS[name].reply, reply, 'bad-reply', `reply to ${name}`) as ReplyOf<Name>
 }
 
-/** Checks what another node has sent, also inside a stream. The error names the first wrong field. */
+/**
+ * Checks what another node has sent, also inside a stream. The error names the first wrong field.
+ * @throws invalid-argument
+ */
 export function parseMessage<Schema extends z.ZodMiniType>(
   schema: Schema,
   message: unknown,

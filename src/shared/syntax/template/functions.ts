@@ -49,6 +49,7 @@ export function formatText(value: unknown): string {
 /** No function builds a longer string. It fails before it takes the memory. */
 const MAX_STRING = 8 << 20
 
+/** @throws invalid-argument `template` */
 export function checkLength(characters: number): void {
   if (characters > MAX_STRING) throw templateError('too large', '1', { limit: 'gives a result larger than the limit' })
 }
