@@ -586,10 +586,7 @@ export interface UpdateDashboardRequest {
 export interface CreateLinkRequest {
   readonly user: string;
   readonly codeHash: string;
-  /** The user who asks, and its certificates as essaimd knew them. "" for the local socket. */
-  readonly callerId: string;
-  readonly callerFingerprints: readonly string[];
-  /** Earlier builds send only the two fields above. */
+  /** Not set for the local socket. */
   readonly caller?:
     | UserCaller
     | undefined;
@@ -5291,7 +5288,7 @@ export const UpdateDashboardRequest = {
 };
 
 function createBaseCreateLinkRequest(): CreateLinkRequest {
-  return { user: "", codeHash: "", callerId: "", callerFingerprints: [], caller: undefined, key: undefined };
+  return { user: "", codeHash: "", caller: undefined, key: undefined };
 }
 
 export const CreateLinkRequest = {
@@ -5301,12 +5298,6 @@ export const CreateLinkRequest = {
     }
     if (message.codeHash !== "") {
       writer.uint32(18).string(message.codeHash);
-    }
-    if (message.callerId !== "") {
-      writer.uint32(26).string(message.callerId);
-    }
-    for (const v of message.callerFingerprints) {
-      writer.uint32(34).string(v!);
     }
     if (message.caller !== undefined) {
       UserCaller.encode(message.caller, writer.uint32(50).fork()).ldelim();
@@ -5338,20 +5329,6 @@ export const CreateLinkRequest = {
 
           message.codeHash = reader.string();
           continue;
-        case 3:
-          if (tag !== 26) {
-            break;
-          }
-
-          message.callerId = reader.string();
-          continue;
-        case 4:
-          if (tag !== 34) {
-            break;
-          }
-
-          message.callerFingerprints.push(reader.string());
-          continue;
         case 6:
           if (tag !== 50) {
             break;
@@ -5382,8 +5359,6 @@ export const CreateLinkRequest = {
     const message = createBaseCreateLinkRequest() as any;
     message.user = object.user ?? "";
     message.codeHash = object.codeHash ?? "";
-    message.callerId = object.callerId ?? "";
-    message.callerFingerprints = object.callerFingerprints?.map((e) => e) || [];
     message.caller = (object.caller !== undefined && object.caller !== null)
       ? UserCaller.fromPartial(object.caller)
       : undefined;

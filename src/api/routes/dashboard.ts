@@ -49,10 +49,8 @@ async function createLink(ctx: RouteCall<'POST /dashboard/links'>, deps: Deps): 
   const { body } = ctx
   const User = readLinkUser(ctx, body.User)
   const code = createCode()
-  const { id: callerId = '', certificates = [] } = ctx.user ?? {}
-  const callerFingerprints = certificates.map(({ fingerprint }) => fingerprint)
   const link = await deps.control.createLink(
-    { user: User, codeHash: hashSecret(code), callerId, callerFingerprints, caller: callerOf(ctx) },
+    { user: User, codeHash: hashSecret(code), caller: callerOf(ctx) },
     ctx.signal,
   )
   const { URL } = await readStatus(ctx, deps)

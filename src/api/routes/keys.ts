@@ -70,7 +70,7 @@ async function createLink(ctx: RouteCall<'POST /users/links'>, deps: KeyRouteDep
   const User = readLinkUser(ctx, body.User)
   const code = createCode()
   const key = { validMs: (body.ValidSeconds ?? 0) * 1_000, renewableMs: (body.RenewableSeconds ?? 0) * 1_000 }
-  const request = { user: User, codeHash: hashSecret(code), callerId: '', callerFingerprints: [], key }
+  const request = { user: User, codeHash: hashSecret(code), key }
   const { notAfterMs, credential } = await deps.control.createLink({ ...request, caller: callerOf(ctx) }, ctx.signal)
   await deps.settle()
   const { settings } = await readAccess(ctx, deps)

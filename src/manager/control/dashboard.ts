@@ -46,7 +46,6 @@ export function dashboardHandlers(parts: ControlParts) {
       const id = newClusterObjectId(random)
       return store.update((view) => {
         requireEntrance(view, key !== undefined)
-        requireCaller(view, request)
         const nowMs = systemClock.wallMs()
         const user = findUser(view, reference)
         const caller = findCaller(view, request.caller, nowMs)
@@ -133,14 +132,6 @@ function usePasskey(view: ReadView, { credential, counter, challengeMs }: Passke
     return { user: { ...user, passkeys }, session }
   }
   throw unauthenticated('passkey-refused', 'the passkey was removed, or this login was already used; try again')
-}
-
-/** Does for the essaimd of an earlier build what `findCaller` does. */
-function requireCaller(view: ReadView, { callerId, callerFingerprints: known }: CreateLinkRequest): void {
-  if (callerId === '') return
-  const now = view.get('user', callerId)?.certificates.map(({ fingerprint }) => fingerprint)
-  if (now !== undefined && (now.length + known.length === 0 || now.some((each) => known.includes(each)))) return
-  throw unauthenticated('certificate-unknown', 'the user was removed or renewed')
 }
 
 function checkDomain(view: ReadView, domain: string): void {

@@ -18,11 +18,8 @@ test('a request for a link fails if its caller was renewed or removed while it w
     view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ dashboardDomain: 'a.org' }) })
     for (const id of ['anna', 'ben']) view.create('user', admin(id))
   })
-  const ask = (callerId: string, fingerprint: string): Promise<unknown> =>
-    control.createLink(
-      CreateLinkRequest.create({ user: 'ben', codeHash: 'h', callerId, callerFingerprints: [fingerprint] }),
-      call,
-    )
+  const ask = (userId: string, proof: string): Promise<unknown> =>
+    control.createLink(CreateLinkRequest.create({ user: 'ben', codeHash: 'h', caller: { userId, proof } }), call)
   await ask('anna', 'new')
   await assert.rejects(ask('anna', 'stolen'), { code: 'certificate-unknown' })
   await assert.rejects(ask('removed', 'new'), { code: 'certificate-unknown' })
