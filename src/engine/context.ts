@@ -88,7 +88,11 @@ export async function syncRecord({ records }: EngineContext, { facts }: Containe
 }
 
 /** Makes a change to a container, and then calls `syncRecord`. */
-export async function changeDurably(context: EngineContext, container: Container, change: (container: Container) => Promise<void>): Promise<void> {
+export async function changeDurably(
+  context: EngineContext,
+  container: Container,
+  change: (container: Container) => Promise<void>,
+): Promise<void> {
   await change(container)
   await syncRecord(context, container)
 }

@@ -45,7 +45,8 @@ async function runContainer(engine: ContainerEngine, network: string, signal: Ab
   try {
     await engine.startContainer(id)
     const { exitCode } = await engine.wait(id, 'not-running', signal)
-    if (exitCode !== 0) throw failedPrecondition('probe-failed', `the program "true" has exited with status ${exitCode}`)
+    if (exitCode !== 0)
+      throw failedPrecondition('probe-failed', `the program "true" has exited with status ${exitCode}`)
   } finally {
     await engine.remove(id, { force: true, volumes: true })
   }

@@ -80,7 +80,9 @@ export class SandboxRecords {
       this.releaseAddresses(record)
       throw thrown
     }
-    return wantsResolver(record, this.#o.state, this.#o.resolverSettings) ? { ...record, resolver: randomResolver() } : record
+    return wantsResolver(record, this.#o.state, this.#o.resolverSettings)
+      ? { ...record, resolver: randomResolver() }
+      : record
   }
 
   createEndpoint(

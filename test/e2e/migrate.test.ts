@@ -54,7 +54,11 @@ test('a service moves with its image, its secret and what it writes when it stop
   await eventually('its report', async () => (await old.docker('service', 'ls', '--format', '{{.Replicas}}')) === '1/1')
   for (const id of (await old.docker('ps', '-q')).split('\n')) {
     const fields = listInspectedFields((await old.api('GET', `/containers/${id}/json`)).body as ContainerInspect)
-    assert.deepEqual(fields.filter(({ row }) => row === undefined), [], 'each field of dockerd needs a row')
+    assert.deepEqual(
+      fields.filter(({ row }) => row === undefined),
+      [],
+      'each field of dockerd needs a row',
+    )
   }
   await new Laptop(cluster).succeed(`essaim migrate --from unix://${old.socket} notes`)
   assert.equal(await m1.docker('exec', 'notes.1', 'cat', '/data/last', '/run/secrets/key'), 'stopped\nhush')

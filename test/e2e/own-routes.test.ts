@@ -164,10 +164,13 @@ testRoutes('backups and volumes', async () => {
   await eventually('the removal of the copy', () =>
     client.call('DELETE /swarm/volumes/{id}', { params: { id: 'copy' } }).then(() => true),
   )
-// The previous release does not have these commands.
-await run(`essaim volume history shop_data
+  // The previous release does not have these commands.
+  await run(
+    `essaim volume history shop_data
     essaim volume restore --as copy2 shop_data
-    essaim volume rm --purge copy2`, PRODUCT)
+    essaim volume rm --purge copy2`,
+    PRODUCT,
+  )
   await client.call('POST /backups/cancel')
   await client.call('POST /backups/remove', { query: { volume: ['shop_data'] } })
   await client.call('POST /backups/resume')

@@ -71,12 +71,16 @@ let folder: string
 let move: string
 let original: string
 
-const findId = (engine: TestHost, name: string): Promise<string> => engine.docker('ps', '-q', '--filter', `name=shop.${name}`)
-const readLog = async (engine: TestHost): Promise<string> => engine.docker('exec', await findId(engine, 'db'), 'cat', '/data/log')
-const untilHealthy = (): Promise<unknown> => eventually('the app', async () => (await old.docker('ps', '-q', '--filter', 'health=healthy')) !== '')
+const findId = (engine: TestHost, name: string): Promise<string> =>
+  engine.docker('ps', '-q', '--filter', `name=shop.${name}`)
+const readLog = async (engine: TestHost): Promise<string> =>
+  engine.docker('exec', await findId(engine, 'db'), 'cat', '/data/log')
+const untilHealthy = (): Promise<unknown> =>
+  eventually('the app', async () => (await old.docker('ps', '-q', '--filter', 'health=healthy')) !== '')
 
 async function observe(engine: TestHost): Promise<string> {
-  const visit = (port: number): Promise<string> => cluster.curl(`http://${engine.address}:${port}/`).catch(() => 'closed')
+  const visit = (port: number): Promise<string> =>
+    cluster.curl(`http://${engine.address}:${port}/`).catch(() => 'closed')
   return [
     await engine.docker('exec', await findId(engine, 'app'), 'sh', '-c', SURVEY),
     await visit(8080),
@@ -136,7 +140,8 @@ test('the container and a client see the same after the move', async () => {
   assert.doesNotMatch((await laptop.run('essaim status')).stdout, /The move/)
 })
 
-const readConstraints = (): Promise<string> => m1.docker('service', 'inspect', '--format', '{{json .Spec.TaskTemplate.Placement}}', 'shop_app')
+const readConstraints = (): Promise<string> =>
+  m1.docker('service', 'inspect', '--format', '{{json .Spec.TaskTemplate.Placement}}', 'shop_app')
 
 test('they see the same after the first deployment, which keeps the constraint and the volume', async () => {
   const deploy = `essaim stack deploy --detach=false --compose-file ${folder}/compose.yaml shop 2>&1`

@@ -10,7 +10,8 @@ import {
   type MaintenanceStatus,
 } from '../../shared/api-types/maintenance.ts'
 import type { MemberState, PackageFile, ProbeReply, RebootReply } from '../../shared/api-types/maintenance.ts'
-import { explainError,
+import {
+  explainError,
   conflict,
   failedPrecondition,
   hasCode,
@@ -59,7 +60,12 @@ export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute
     ownRoute('POST /swarm/upgrade', (ctx) => upgrade(ctx, deps)),
     ownRoute('POST /swarm/reboot', (ctx) => reboot(ctx, deps)),
     ownRoute('POST /swarm/probe', (ctx) => probe(ctx, deps)),
-    ownRoute('POST /system/probe', () => deps.probeStart().then(() => ({}), (error: unknown) => ({ Error: explainError(error) }))),
+    ownRoute('POST /system/probe', () =>
+      deps.probeStart().then(
+        () => ({}),
+        (error: unknown) => ({ Error: explainError(error) }),
+      ),
+    ),
     ownRoute('POST /swarm/packages', (ctx) => upload(ctx, deps)),
     ownRoute('GET /swarm/packages/{architecture}', (ctx) => download(ctx, deps)),
   ]

@@ -8,4 +8,6 @@ import { ownRoute } from '../own-route.ts'
 
 const PROGRAMS = 'bash cat chroot comm cut date du find rsync sed sleep sort stat sync touch xargs'.split(' ')
 
-export const migrationRoute: ApiRoute = ownRoute('GET /migration/programs', ({ signal }) => packHostPrograms(PROGRAMS, signal))
+export const migrationRoute: ApiRoute = ownRoute('GET /migration/programs', ({ signal }) =>
+  packHostPrograms(PROGRAMS, signal),
+)

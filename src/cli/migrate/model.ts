@@ -167,8 +167,7 @@ export const withConstraints = (spec: ServiceSpec, more: readonly string[]): Ser
 
 export const isTraefik = ({ spec }: Pick<OldService, 'spec'>): boolean =>
   /(^|\/)traefik(:|@|$)/.test(containerOf(spec).Image ?? '')
-export const hasRoutes = ({ spec }: Pick<OldService, 'spec'>): boolean =>
-  wantsRoutes(spec.Labels ?? {})
+export const hasRoutes = ({ spec }: Pick<OldService, 'spec'>): boolean => wantsRoutes(spec.Labels ?? {})
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project'
 export const COMPOSE_SERVICE = 'com.docker.compose.service'

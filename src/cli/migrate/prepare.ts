@@ -3,7 +3,14 @@ import type { HttpEnableRequest } from '../../shared/api-types/http.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { describeUnmountedFiles } from './docker/unmounted-files.ts'
 import { chooseImage, type ImageChoice } from './transfer/images.ts'
-import { hasRoutes, isTraefik, type DataMeasurement, type DockerSurvey, type MigrationPlan, type OldService } from './model.ts'
+import {
+  hasRoutes,
+  isTraefik,
+  type DataMeasurement,
+  type DockerSurvey,
+  type MigrationPlan,
+  type OldService,
+} from './model.ts'
 import { findRefusal, readDestination } from './cluster/objects.ts'
 import type { MigrationInput, RoutingFacts } from './plan/input.ts'
 import { planMigration } from './plan/index.ts'
@@ -54,17 +61,25 @@ export async function prepare(session: MigrationSession, names: readonly string[
   return { input, plan: { ...plan, notes, problems }, images, traefik, http }
 }
 
-async function findTraefik({ source, options, waiting }: MigrationSession, survey: DockerSurvey): Promise<TraefikReading> {
+async function findTraefik(
+  { source, options, waiting }: MigrationSession,
+  survey: DockerSurvey,
+): Promise<TraefikReading> {
   const running = survey.services.filter((each) => isTraefik(each) && each.original.running > 0)
   const [proxy, second] = running.filter(({ name }) => !options.kept.includes(name))
   if (proxy === undefined) return { kind: 'none' }
-  const advise = (name: string): string => `run "essaim http import" and "essaim http enable" yourself, and add --keep ${name}`
-  if (second) return { kind: 'failed', problem: `only one Traefik is imported; for ${second.name}, ${advise(second.name)}` }
+  const advise = (name: string): string =>
+    `run "essaim http import" and "essaim http enable" yourself, and add --keep ${name}`
+  if (second)
+    return { kind: 'failed', problem: `only one Traefik is imported; for ${second.name}, ${advise(second.name)}` }
   try {
     return { kind: 'read', traefik: await readTraefik(source, proxy, waiting) }
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
-    return { kind: 'failed', problem: `cannot read the settings of ${proxy.name}: ${error.message}; ${advise(proxy.name)}` }
+    return {
+      kind: 'failed',
+      problem: `cannot read the settings of ${proxy.name}: ${error.message}; ${advise(proxy.name)}`,
+    }
   }
 }
 
@@ -79,7 +94,10 @@ async function readRouting({ target }: MigrationSession, traefik: OldTraefik | u
   }
 }
 
-async function chooseImages(session: MigrationSession, services: readonly OldService[]): Promise<PreparedMigration['images']> {
+async function chooseImages(
+  session: MigrationSession,
+  services: readonly OldService[],
+): Promise<PreparedMigration['images']> {
   const choices = services.map(async (service) => [service.name, await chooseImage(session, service)] as const)
   return new Map(await Promise.all(choices))
 }

@@ -104,7 +104,11 @@ async function startClosed(
 }
 
 /** Creates each service when those that it depends on are healthy. Services that exist are opened all at once. */
-async function writeInOrder(session: MigrationSession, services: readonly NewService[], originals: readonly Original[]): Promise<void> {
+async function writeInOrder(
+  session: MigrationSession,
+  services: readonly NewService[],
+  originals: readonly Original[],
+): Promise<void> {
   const { target, waiting } = session
   const existing = (await listServices(target)).map(({ Spec }) => Spec.Name)
   const missing = services.filter(({ spec }) => !existing.includes(spec.Name))

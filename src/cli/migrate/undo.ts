@@ -159,7 +159,10 @@ export async function goBack(session: MigrationSession, migration: Migration): P
     throw failedPrecondition('migrate-undo', `cannot go back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
   })
   if (failures.length > 0)
-    throw failedPrecondition('migrate-undo', `${migration.names.join(', ')} is back in Docker, but does not run properly:\n${failures.join('\n')}`)
+    throw failedPrecondition(
+      'migrate-undo',
+      `${migration.names.join(', ')} is back in Docker, but does not run properly:\n${failures.join('\n')}`,
+    )
 }
 
 /** Each Ctrl-C also ends the ssh processes, and with them the requests that they carry. */

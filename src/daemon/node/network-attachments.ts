@@ -117,9 +117,17 @@ export class NetworkAttachments implements ClusterNetworks {
 
   async rename(taskId: string, containerName: string): Promise<void> {
     try {
-      await callManager(this.#components, NetworkAttachmentsService.rename, { taskId, containerName }, this.#stopped.signal)
+      await callManager(
+        this.#components,
+        NetworkAttachmentsService.rename,
+        { taskId, containerName },
+        this.#stopped.signal,
+      )
     } catch (error) {
-      this.#components.logger.debug({ taskId, reason: messageOf(error) }, 'cannot rename an overlay address; retrying later')
+      this.#components.logger.debug(
+        { taskId, reason: messageOf(error) },
+        'cannot rename an overlay address; retrying later',
+      )
     }
   }
 

@@ -11,9 +11,12 @@ import { prune } from '../queries/listing.ts'
 export function createContainerControl({ context, lifecycle, ending, get }: EngineParts): ContainerControl {
   return {
     startContainer: (reference) => changeDurably(context, get(reference), (container) => lifecycle.start(container)),
-    stopContainer: async (reference, options) => changeDurably(context, get(reference), (container) => ending.stop(container, options)),
-    restartContainer: async (reference, options) => changeDurably(context, get(reference), (container) => ending.restart(container, options)),
-    kill: async (reference, signal) => changeDurably(context, get(reference), (container) => ending.kill(container, reference, signal)),
+    stopContainer: async (reference, options) =>
+      changeDurably(context, get(reference), (container) => ending.stop(container, options)),
+    restartContainer: async (reference, options) =>
+      changeDurably(context, get(reference), (container) => ending.restart(container, options)),
+    kill: async (reference, signal) =>
+      changeDurably(context, get(reference), (container) => ending.kill(container, reference, signal)),
     pause: async (reference) => pause(context, get(reference)),
     unpause: async (reference) => unpause(context, get(reference)),
     wait: (reference, condition, signal) => get(reference).wait(condition, signal),

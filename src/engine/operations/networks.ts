@@ -6,13 +6,16 @@ import type { EngineParts } from '../parts.ts'
 
 export function createContainerNetworks({ context, get }: EngineParts): ContainerNetworks {
   return {
-    connectNetwork: async (reference, network, settings) => changeDurably(context, get(reference), (container) => connectNetwork(context, container, network, settings)),
+    connectNetwork: async (reference, network, settings) =>
+      changeDurably(context, get(reference), (container) => connectNetwork(context, container, network, settings)),
     leaveClusterNetworks: () => leaveClusterNetworks(context),
 
     async disconnectNetwork(reference, network, force) {
       if (force && context.directory.find(reference) === undefined)
         return removeStaleEndpoint(context, reference, network)
-      return changeDurably(context, get(reference), (container) => disconnectNetwork(context, container, network, force))
+      return changeDurably(context, get(reference), (container) =>
+        disconnectNetwork(context, container, network, force),
+      )
     },
 
     findAttachedName(containerId, taskId) {

@@ -97,8 +97,10 @@ export function createAttachmentHandlers({
 function findAttachment(view: ReadView, taskId: string, nodeId: string): Task | undefined {
   const task = view.get('task', taskId)
   if (task === undefined) return undefined
-  if (task.nodeId !== nodeId) throw permissionDenied('task-of-another-node', `task ${task.id} does not belong to node ${nodeId}`)
-  if (task.spec?.runtime?.$case !== 'attachment') throw failedPrecondition('not-an-attachment', `task ${task.id} is not a network attachment`)
+  if (task.nodeId !== nodeId)
+    throw permissionDenied('task-of-another-node', `task ${task.id} does not belong to node ${nodeId}`)
+  if (task.spec?.runtime?.$case !== 'attachment')
+    throw failedPrecondition('not-an-attachment', `task ${task.id} is not a network attachment`)
   return task
 }
 

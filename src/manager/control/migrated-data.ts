@@ -5,7 +5,12 @@
  * back. `service update` keeps labels, so a user who removes an addition that way gives it up. Pure.
  */
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL, formatAddedVolume, toAdditionLabels } from '../../shared/base/migration-labels.ts'
+import {
+  ADDED_CONSTRAINTS_LABEL,
+  ADDED_VOLUMES_LABEL,
+  formatAddedVolume,
+  toAdditionLabels,
+} from '../../shared/base/migration-labels.ts'
 import { containerOf } from '../service-state.ts'
 
 interface KeptAdditions {
@@ -60,6 +65,8 @@ function listDroppedVolumes(current: ServiceSpec, next: ServiceSpec): readonly M
   // The file may still have the volume without a name. Any other mount in that place is the user's choice.
   const chosen = mountsOf(next).filter(({ type, source }) => type !== MountType.VOLUME || source !== '')
   return mountsOf(current)
-    .filter(({ type, source, target }) => type === MountType.VOLUME && added.includes(formatAddedVolume(source, target)))
+    .filter(
+      ({ type, source, target }) => type === MountType.VOLUME && added.includes(formatAddedVolume(source, target)),
+    )
     .filter((volume) => !chosen.some((mount) => hasSameTarget(mount, volume) || mount.source === volume.source))
 }

@@ -16,7 +16,8 @@ import type { Random } from '../../shared/base/random.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import {
   describeOpen,
-  findProblems, isUnfinishedJournal,
+  findProblems,
+  isUnfinishedJournal,
   type GitFacts,
   type MissingBuilder,
   type StatusFacts,

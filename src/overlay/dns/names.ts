@@ -12,7 +12,13 @@ import type { ClusterNetworkState } from '../contract.ts'
 import { addressPart } from '../../shared/ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { clusterAddresses } from '../plan/desired.ts'
-import { endpointAddresses, hasClusterAddresses, isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
+import {
+  endpointAddresses,
+  hasClusterAddresses,
+  isDefaultBridge,
+  type Model,
+  type SandboxRecord,
+} from '../plan/model.ts'
 import { backendsOf } from '../plan/rules-input.ts'
 
 /** Docker's time to live for names whose address does not change. */

@@ -10,7 +10,10 @@ export const UNFINISHED_LABEL = 'essaim.migration.unfinished'
 export const formatAddedVolume = (name = '', target = ''): string => `${name}:${target.replaceAll(',', '%2C')}`
 
 /** Returns the labels of a service to which a migration has added these constraints and volumes. */
-export function toAdditionLabels(constraints: readonly string[], volumes: readonly string[]): Readonly<Record<string, string>> {
+export function toAdditionLabels(
+  constraints: readonly string[],
+  volumes: readonly string[],
+): Readonly<Record<string, string>> {
   return {
     ...(constraints.length > 0 && { [ADDED_CONSTRAINTS_LABEL]: constraints.join() }),
     ...(volumes.length > 0 && { [ADDED_VOLUMES_LABEL]: volumes.join() }),

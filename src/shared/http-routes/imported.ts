@@ -62,8 +62,15 @@ export function itemOf(key: string): string | undefined {
   return undefined
 }
 
-export const importedService = (labels: Labels): HttpService =>
-  ({ id: IMPORTED_ID, name: IMPORTED_ID, labels, ports: [], userFiles: {}, autoscaled: false, scalesToZero: false })
+export const importedService = (labels: Labels): HttpService => ({
+  id: IMPORTED_ID,
+  name: IMPORTED_ID,
+  labels,
+  ports: [],
+  userFiles: {},
+  autoscaled: false,
+  scalesToZero: false,
+})
 
 /**
  * Adds a configuration to the stored one. Its items replace those with the same names.

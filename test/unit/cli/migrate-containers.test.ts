@@ -11,8 +11,11 @@ import type { ContainerInspect } from '../../../src/shared/api-types/containers.
 
 const EMPTY = { Name: '/a', Config: {}, HostConfig: {}, Mounts: [], NetworkSettings: { Networks: {} }, State: {} }
 const container = (fields: object): ContainerInspect => ({ ...EMPTY, ...fields }) as unknown as ContainerInspect
-const bindings = (...addresses: readonly string[]) => ({ '5432/tcp': addresses.map((HostIp) => ({ HostIp, HostPort: '5432' })) })
-const checkAddresses = (...addresses: readonly string[]) => checkPortAddresses(container({ HostConfig: { PortBindings: bindings(...addresses) } }))
+const bindings = (...addresses: readonly string[]) => ({
+  '5432/tcp': addresses.map((HostIp) => ({ HostIp, HostPort: '5432' })),
+})
+const checkAddresses = (...addresses: readonly string[]) =>
+  checkPortAddresses(container({ HostConfig: { PortBindings: bindings(...addresses) } }))
 
 test('a port that is published for IPv4 and IPv6 alike can move', () => {
   assert.deepEqual(checkAddresses('0.0.0.0', '::'), [])
@@ -26,7 +29,9 @@ test('a port on several addresses is refused, because the service would have onl
 
 test('a port is no more open than Docker has made it, whatever the file asks for', () => {
   const listAddresses = (Ports: object) =>
-    toPublishedPorts(container({ State: { Running: true }, HostConfig: { PortBindings: bindings('') }, NetworkSettings: { Ports } })).map(({ HostIP }) => HostIP)
+    toPublishedPorts(
+      container({ State: { Running: true }, HostConfig: { PortBindings: bindings('') }, NetworkSettings: { Ports } }),
+    ).map(({ HostIP }) => HostIP)
   assert.deepEqual(listAddresses(bindings('127.0.0.1')), ['127.0.0.1'])
   assert.deepEqual(listAddresses({ '5432/tcp': null }), [])
 })
@@ -39,12 +44,21 @@ test('a field of a newer Docker is a question if it is set', () => {
 
 test('a link is refused if its alias would also lead to another service', () => {
   const member = (name: string, ...Links: string[]) =>
-    [name, [container({ Name: `/${name}-1`, NetworkSettings: { Networks: { back: { Aliases: [name], Links } } } })]] as const
+    [
+      name,
+      [container({ Name: `/${name}-1`, NetworkSettings: { Networks: { back: { Aliases: [name], Links } } } })],
+    ] as const
   const check = (link: string) => {
     const services = new Map([member('app', link), member('db'), member('cache'), member('job', 'cache-1:store')])
     return checkServiceLinks('app', listServiceLinks(services), services).map(({ kind }) => kind)
   }
-  assert.deepEqual(['db-1:database', 'db-1:db', 'db-1:cache', 'db-1:store', 'other:mail'].map(check), [[], [], ['refusal'], ['refusal'], ['question']])
+  assert.deepEqual(['db-1:database', 'db-1:db', 'db-1:cache', 'db-1:store', 'other:mail'].map(check), [
+    [],
+    [],
+    ['refusal'],
+    ['refusal'],
+    ['question'],
+  ])
 })
 
 test('each service starts once and after its dependencies, and stops before them', () => {
@@ -59,7 +73,13 @@ test('each service starts once and after its dependencies, and stops before them
       })
       const services = withData.map((Name) => ({ spec: { Name }, running: 1, nodes: ['m1'] }))
       for (const groups of [toStartOrder(originals), toStopOrder(originals, services).toReversed()]) {
-        assert.deepEqual(groups.flat().map(({ name }) => name).sort(), names)
+        assert.deepEqual(
+          groups
+            .flat()
+            .map(({ name }) => name)
+            .sort(),
+          names,
+        )
         const placeOf = (name?: string): number => groups.findIndex((group) => group.some((each) => each.name === name))
         if (!mayHaveCycles) for (const [from, to] of needs) assert.ok(placeOf(to) < placeOf(from))
       }

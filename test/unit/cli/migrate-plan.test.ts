@@ -270,7 +270,10 @@ test('the plan names a copy of an earlier run that it overwrites', () => {
   assert.match(notes.join(), /the volume a of an earlier run is overwritten/)
 })
 
-const RULE = { 'traefik.http.routers.web.rule': 'Host(`a.example`)', 'traefik.http.services.web.loadbalancer.server.port': '80' }
+const RULE = {
+  'traefik.http.routers.web.rule': 'Host(`a.example`)',
+  'traefik.http.services.web.loadbalancer.server.port': '80',
+}
 
 interface Site {
   readonly labels?: Readonly<Record<string, string>>
@@ -280,7 +283,13 @@ interface Site {
   readonly confirmed?: readonly string[]
 }
 
-function listSiteProblems({ labels, values, ports = [{ TargetPort: 80, PublishedPort: 80 }], network = 'back', confirmed = [] }: Site): string {
+function listSiteProblems({
+  labels,
+  values,
+  ports = [{ TargetPort: 80, PublishedPort: 80 }],
+  network = 'back',
+  confirmed = [],
+}: Site): string {
   const proxy = service('proxy', ['old1'], { ContainerSpec: { Image: 'traefik:v3' }, Networks: [{ Target: network }] })
   const web = onBack('web')
   const services = [
@@ -288,7 +297,12 @@ function listSiteProblems({ labels, values, ports = [{ TargetPort: 80, Published
     { ...web, spec: { ...web.spec, Labels: { ...RULE, ...labels } } },
   ]
   const traefik = { name: 'proxy', values: { 'providers.swarm': 'true', ...values } }
-  const routing = { traefik, isIngressEnabled: false, ingressPorts: { http: 80, https: 443 }, importedMiddlewares: ['old'] }
+  const routing = {
+    traefik,
+    isIngressEnabled: false,
+    ingressPorts: { http: 80, https: 443 },
+    importedMiddlewares: ['old'],
+  }
   return plan(services, { routing, confirmed }).problems.join('\n')
 }
 
@@ -296,7 +310,13 @@ test('sites move without a question only if a stranger has reached them on port 
   const host = fc.constantFrom('', '127.0.0.1', '10.8.0.1')
   const port = fc.constantFrom(80, 8080)
   const ports = fc.array(fc.record({ HostIP: host, PublishedPort: port, TargetPort: port }), { maxLength: 2 })
-  const sketches = fc.record({ host, port, ports, name: fc.constantFrom('web', 'vpn'), network: fc.constantFrom('back', 'host') })
+  const sketches = fc.record({
+    host,
+    port,
+    ports,
+    name: fc.constantFrom('web', 'vpn'),
+    network: fc.constantFrom('back', 'host'),
+  })
   fc.assert(
     fc.property(sketches, (sketch) => {
       const site = { ...sketch, values: { [`entrypoints.${sketch.name}.address`]: `${sketch.host}:${sketch.port}` } }
@@ -314,11 +334,17 @@ const guardedBy = (option: string, value: string): Site => ({
   labels: { 'traefik.http.routers.web.middlewares': 'guard', [`traefik.http.middlewares.guard.${option}`]: value },
 })
 const SITES: Readonly<Record<string, readonly [Site, RegExp]>> = {
-  'HTTPS that was not published': [{ values: { 'entrypoints.web.address': ':80', 'entrypoints.websecure.address': ':443' } }, /takes HTTPS only from other containers/],
+  'HTTPS that was not published': [
+    { values: { 'entrypoints.web.address': ':80', 'entrypoints.websecure.address': ':443' } },
+    /takes HTTPS only from other containers/,
+  ],
   'labels that Traefik has not read': [{ values: { 'providers.swarm': 'false' } }, /--confirm web.labels/],
   'a route with digestauth': [guardedBy('digestauth.users', 'a:b:c'), /digestauth.*--confirm web.routes/],
   "a route whose users are in Traefik's container": [guardedBy('basicauth.usersfile', '/users'), /create a secret/],
-  'a route on a private entry point': [{ labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } }, /--confirm web.routes/],
+  'a route on a private entry point': [
+    { labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } },
+    /--confirm web.routes/,
+  ],
 }
 for (const [name, [site, expected]] of Object.entries(SITES))
   test(`the plan asks about ${name}`, () => assert.match(listSiteProblems(site), expected))

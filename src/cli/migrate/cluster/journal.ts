@@ -92,7 +92,11 @@ export class Journal {
   /** Replaces the migration of these names; without one, removes it. */
   record(names: readonly string[], migration: Migration | undefined, owned = this.entries.owned): Promise<void> {
     const others = this.entries.migrations.filter((each) => !each.names.some((name) => names.includes(name)))
-    return this.#save({ runId: this.#runId, owned: [...new Set(owned)], migrations: migration ? [...others, migration] : others })
+    return this.#save({
+      runId: this.#runId,
+      owned: [...new Set(owned)],
+      migrations: migration ? [...others, migration] : others,
+    })
   }
 
   async #save(entries: JournalEntries): Promise<void> {

@@ -3,7 +3,14 @@ import type { ContainerInspect, ContainerSummary } from '../../../shared/api-typ
 import type { ImageInspect } from '../../../shared/api-types/images.ts'
 import type { EngineClient } from '../../client.ts'
 import { findContainer } from '../calls.ts'
-import { COMPOSE_PROJECT, COMPOSE_SERVICE, type OldContainer, type OldDependency, type OldService, type OldTask } from '../model.ts'
+import {
+  COMPOSE_PROJECT,
+  COMPOSE_SERVICE,
+  type OldContainer,
+  type OldDependency,
+  type OldService,
+  type OldTask,
+} from '../model.ts'
 import { checkContainerFields } from './container-fields.ts'
 import { toServiceSpec } from './container-spec.ts'
 import { checkServiceLinks, listServiceLinks, type ServiceLink } from './links.ts'
@@ -11,7 +18,10 @@ import { checkPortAddresses } from './ports.ts'
 import { DockerSource } from './source.ts'
 
 export async function readComposeServices({ first, firstId }: DockerSource): Promise<readonly OldService[]> {
-  const byService = Map.groupBy(await readContainers(first), ({ Config: { Labels } }) => `${Labels[COMPOSE_PROJECT]}_${Labels[COMPOSE_SERVICE]}`)
+  const byService = Map.groupBy(
+    await readContainers(first),
+    ({ Config: { Labels } }) => `${Labels[COMPOSE_PROJECT]}_${Labels[COMPOSE_SERVICE]}`,
+  )
   const links = listServiceLinks(byService)
   const services: OldService[] = []
   for (const [name, containers] of byService) {
@@ -38,7 +48,11 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
         running: tasks.filter(({ isRunning }) => isRunning).length,
         nodes: [firstId],
       },
-      differences: [...checkContainerFields(sample), ...checkPortAddresses(sample), ...checkServiceLinks(name, links, byService)],
+      differences: [
+        ...checkContainerFields(sample),
+        ...checkPortAddresses(sample),
+        ...checkServiceLinks(name, links, byService),
+      ],
     })
   }
   return services
@@ -68,7 +82,11 @@ function toOldContainer({ Id, HostConfig, State }: ContainerInspect): OldContain
 }
 
 /** Compose 2 writes `depends_on` into a label, as `db:service_healthy:false,cache:service_started:false`. */
-function listDependencies(name: string, { Config: { Labels } }: ContainerInspect, links: readonly ServiceLink[]): readonly OldDependency[] {
+function listDependencies(
+  name: string,
+  { Config: { Labels } }: ContainerInspect,
+  links: readonly ServiceLink[],
+): readonly OldDependency[] {
   const entries = Labels['com.docker.compose.depends_on']?.split(',').filter(Boolean) ?? []
   const declared = entries.map((entry) => {
     const [service, condition] = entry.split(':')

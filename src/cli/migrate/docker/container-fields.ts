@@ -2,7 +2,13 @@
  * What a move does with each field of `docker inspect`. Pure. The types demand a row for each field of the Engine API, and
  * the plan asks about any other field that a newer Docker has set. `container-spec.ts` carries the fields over.
  */
-import type { ContainerConfig, ContainerInspect, EndpointSettings, HostConfig, MountPoint } from '../../../shared/api-types/containers.ts'
+import type {
+  ContainerConfig,
+  ContainerInspect,
+  EndpointSettings,
+  HostConfig,
+  MountPoint,
+} from '../../../shared/api-types/containers.ts'
 import { tree } from '../../../shared/compose/values.ts'
 import type { MoveDifference } from '../model.ts'
 
@@ -17,7 +23,10 @@ type Row =
 type Table<T> = Readonly<Record<keyof T, Row>>
 
 const always: Condition = () => true
-const unless = (...usual: readonly unknown[]): Condition => (value) => !usual.includes(value)
+const unless =
+  (...usual: readonly unknown[]): Condition =>
+  (value) =>
+    !usual.includes(value)
 const isOfOtherContainer: Condition = (value) => String(value).startsWith('container:')
 
 const CARRIED: Row = { kind: 'carried' }
@@ -31,10 +40,12 @@ const OF_WINDOWS = harmless('Linux ignores it')
 const reported = (difference: MoveDifference, applies = always): Row => ({ kind: 'reported', difference, applies })
 
 /** For a setting that only tunes the container. `key` is its name in a Compose file. */
-const noted = (key: string, applies = always): Row => reported({ kind: 'note', text: `its ${key} has no effect in a cluster` }, applies)
+const noted = (key: string, applies = always): Row =>
+  reported({ kind: 'note', text: `its ${key} has no effect in a cluster` }, applies)
 
 /** For a setting that the application or its neighbours may rely on. */
-const asked = (key: string, applies = always): Row => reported({ kind: 'question', key, text: `it would lose its ${key}` }, applies)
+const asked = (key: string, applies = always): Row =>
+  reported({ kind: 'question', key, text: `it would lose its ${key}` }, applies)
 
 /** For a setting without which the application is another one. */
 function refused(key: string, applies = always): Row {
@@ -158,7 +169,10 @@ const HOST_CONFIG: Table<HostConfig> = {
   OomKillDisable: noted('oom_kill_disable'),
   Annotations: noted('annotations'),
   // With cgroup v1, `host` is Docker's default. It matters to programs that read the host's cgroups.
-  CgroupnsMode: noted('cgroup', (mode, { Mounts }) => mode === 'host' && Mounts.some(({ Source }) => Source.startsWith('/sys'))),
+  CgroupnsMode: noted(
+    'cgroup',
+    (mode, { Mounts }) => mode === 'host' && Mounts.some(({ Source }) => Source.startsWith('/sys')),
+  ),
   Binds: DERIVED,
   VolumesFrom: DERIVED,
   VolumeDriver: DERIVED,
@@ -231,7 +245,9 @@ export function listInspectedFields(container: ContainerInspect): readonly Inspe
 export function checkContainerFields(container: ContainerInspect): readonly MoveDifference[] {
   return listInspectedFields(container)
     .filter(({ value }) => isSet(value))
-    .flatMap(({ name, value, row = asked(name) }) => (row.kind === 'reported' && row.applies(value, container) ? row.difference : []))
+    .flatMap(({ name, value, row = asked(name) }) =>
+      row.kind === 'reported' && row.applies(value, container) ? row.difference : [],
+    )
 }
 
 /** Docker shows an unused field with the zero value of its type. */

@@ -2,7 +2,13 @@
  * Converts a container of a Compose project to the spec of a service. Pure. The container is the source, and not the
  * project's file: that may have changed since, and its variables came from somebody's shell.
  */
-import type { ContainerConfig, ContainerInspect, HostConfig, Mount, MountPoint } from '../../../shared/api-types/containers.ts'
+import type {
+  ContainerConfig,
+  ContainerInspect,
+  HostConfig,
+  Mount,
+  MountPoint,
+} from '../../../shared/api-types/containers.ts'
 import type { ImageInspect } from '../../../shared/api-types/images.ts'
 import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { shortId } from '../../../shared/base/ids.ts'
@@ -140,16 +146,27 @@ function toMount(
   const { Type, Name = '', Source, Destination: Target, RW, Propagation } = point
   const mount = { ...written.find((each) => each.Target === Target), Type, Target, ReadOnly: !RW }
   if (Type === 'bind')
-    return [{ ...mount, Source, ...(!/^(rprivate)?$/.test(Propagation) && { BindOptions: { ...mount.BindOptions, Propagation } }) }]
+    return [
+      {
+        ...mount,
+        Source,
+        ...(!/^(rprivate)?$/.test(Propagation) && { BindOptions: { ...mount.BindOptions, Propagation } }),
+      },
+    ]
   if (Type !== 'volume') return written.some((each) => each.Target === Target) ? [mount] : []
   if (/^[\da-f]{64}$/.test(Name)) return []
   const noCopy = point.Mode.split(',').includes('nocopy') && { NoCopy: true }
   const isOwn = Name.startsWith(`${stack[STACK_LABEL] ?? ''}_`)
-  return [{ ...mount, Source: Name, VolumeOptions: { ...mount.VolumeOptions, ...noCopy, ...(isOwn && { Labels: stack }) } }]
+  return [
+    { ...mount, Source: Name, VolumeOptions: { ...mount.VolumeOptions, ...noCopy, ...(isOwn && { Labels: stack }) } },
+  ]
 }
 
 /** Other containers reach this one by the name of its service, by its own name, by its aliases, and by their links. */
-function toNetworks({ name, service, links }: Identity, { Id, Name, NetworkSettings }: ContainerInspect): readonly Tree[] {
+function toNetworks(
+  { name, service, links }: Identity,
+  { Id, Name, NetworkSettings }: ContainerInspect,
+): readonly Tree[] {
   return Object.entries(NetworkSettings.Networks).map(([Target, { Aliases }]) => {
     if (NODE_NETWORKS.includes(Target)) return { Target }
     const linked = links.filter(({ network }) => network === Target).map(({ alias }) => alias)

@@ -40,17 +40,28 @@ export function listServiceLinks(services: Services): readonly ServiceLink[] {
 }
 
 /** Returns the links of a service that an alias cannot replace. */
-export function checkServiceLinks(name: string, links: readonly ServiceLink[], services: Services): readonly MoveDifference[] {
+export function checkServiceLinks(
+  name: string,
+  links: readonly ServiceLink[],
+  services: Services,
+): readonly MoveDifference[] {
   const endpoints = listEndpoints(services)
   const differences: MoveDifference[] = []
   for (const { to, network, alias } of links.filter(({ from }) => from === name)) {
     const rival =
-      endpoints.find((each) => each.network === network && each.names.includes(alias) && each.service !== to)?.service ??
-      links.find((each) => each.network === network && each.alias === alias && each.to !== to)?.to
+      endpoints.find((each) => each.network === network && each.names.includes(alias) && each.service !== to)
+        ?.service ?? links.find((each) => each.network === network && each.alias === alias && each.to !== to)?.to
     if (to === undefined)
-      differences.push({ kind: 'question', key: 'external_links', text: `its link ${alias} leads to a container that stays in Docker` })
+      differences.push({
+        kind: 'question',
+        key: 'external_links',
+        text: `its link ${alias} leads to a container that stays in Docker`,
+      })
     else if (rival !== undefined)
-      differences.push({ kind: 'refusal', text: `its link ${alias} would lead to both ${to} and ${rival}; choose another name` })
+      differences.push({
+        kind: 'refusal',
+        text: `its link ${alias} would lead to both ${to} and ${rival}; choose another name`,
+      })
   }
   return differences
 }

@@ -35,5 +35,8 @@ export function checkPortAddresses(container: ContainerInspect): readonly MoveDi
   const groups = Map.groupBy(ports, ({ PublishedPort, Protocol }) => `${PublishedPort}/${Protocol}`)
   return [...groups]
     .filter(([, bindings]) => bindings.length > 1)
-    .map(([port]) => ({ kind: 'refusal', text: `a service cannot publish ${port} on several addresses; keep one, and run "docker compose up -d"` }))
+    .map(([port]) => ({
+      kind: 'refusal',
+      text: `a service cannot publish ${port} on several addresses; keep one, and run "docker compose up -d"`,
+    }))
 }

@@ -26,7 +26,11 @@ export function awaitHealthCheck(client: EngineClient, id: string, waiting: Wait
 }
 
 /** Starts containers that fail a few more times. Returns a sentence for each one that does not keep running. */
-export async function watchOldContainers(client: EngineClient, containers: readonly OldContainer[], waiting: Waiting): Promise<readonly string[]> {
+export async function watchOldContainers(
+  client: EngineClient,
+  containers: readonly OldContainer[],
+  waiting: Waiting,
+): Promise<readonly string[]> {
   if (containers.length === 0) return []
   for (let round = 1; ; round += 1) {
     const before = await inspectAll(client, containers)
@@ -40,7 +44,10 @@ export async function watchOldContainers(client: EngineClient, containers: reado
 }
 
 /** Leaves out containers that a deployment to Docker has replaced. */
-async function inspectAll(client: EngineClient, containers: readonly OldContainer[]): Promise<readonly ContainerInspect[]> {
+async function inspectAll(
+  client: EngineClient,
+  containers: readonly OldContainer[],
+): Promise<readonly ContainerInspect[]> {
   const found: (ContainerInspect | undefined)[] = []
   for (const { id } of containers) found.push(await findContainer(client, id))
   return found.filter((container) => container !== undefined)

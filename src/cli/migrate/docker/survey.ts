@@ -57,7 +57,11 @@ function toOldNetwork(network: NetworkResource): OldNetwork {
   const stack = project === undefined ? {} : { [STACK_LABEL]: project }
   const differences = Object.entries(Options ?? {})
     .filter(([option, value]) => needsBridge(option, value))
-    .map(([option, value]): MoveDifference => ({ kind: 'question', key: 'driver_opts', text: `the network would lose its option ${option}=${value}` }))
+    .map(([option, value]): MoveDifference => ({
+      kind: 'question',
+      key: 'driver_opts',
+      text: `the network would lose its option ${option}=${value}`,
+    }))
   const subnets = (network.IPAM.Config ?? []).map(({ Subnet }) => Subnet).join(' and ')
   differences.push({ kind: 'note', text: `the network gets other addresses than ${subnets}` })
   return { request: { Name, Driver: 'overlay', Internal, EnableIPv6, Labels: stack }, differences }
@@ -72,4 +76,3 @@ async function readFiles(client: EngineClient): Promise<readonly OldFile[]> {
     }))
   return [...(await read('secret')), ...(await read('config'))]
 }
-

@@ -23,7 +23,12 @@ export async function readSwarmServices(
   return found
 }
 
-async function readService(source: DockerSource, service: Service, all: readonly Task[], networks: readonly NetworkResource[]): Promise<OldService> {
+async function readService(
+  source: DockerSource,
+  service: Service,
+  all: readonly Task[],
+  networks: readonly NetworkResource[],
+): Promise<OldService> {
   const spec = withAssignedPorts(service)
   const name = spec.Name ?? ''
   const newest = spec.Mode?.Replicated?.Replicas === 0 ? [] : listNewest(all)
@@ -34,7 +39,8 @@ async function readService(source: DockerSource, service: Service, all: readonly
 
   const problems = [...listStranded(source, all)]
   const isUpdating = ['updating', 'rollback_started'].includes(service.UpdateStatus?.State ?? '')
-  if (isUpdating && all.filter(isWanted).length > running) problems.push('Docker is updating it; wait for the end of that')
+  if (isUpdating && all.filter(isWanted).length > running)
+    problems.push('Docker is updating it; wait for the end of that')
 
   const named = withNetworkNames(spec, networks)
   return {
@@ -106,4 +112,3 @@ function withNetworkNames(
   }))
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
 }
-

@@ -98,7 +98,11 @@ export async function requireOld(
  *
  * @throws deadline-exceeded `migrate-timeout`
  */
-export async function startOld(source: DockerSource, originals: readonly Original[], waiting: Waiting): Promise<readonly string[]> {
+export async function startOld(
+  source: DockerSource,
+  originals: readonly Original[],
+  waiting: Waiting,
+): Promise<readonly string[]> {
   const { first } = source
   const awaited = originals.flatMap(dependenciesOf).filter(({ mustBeHealthy }) => mustBeHealthy)
   for (const group of toStartOrder(originals)) {

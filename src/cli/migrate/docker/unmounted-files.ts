@@ -11,7 +11,10 @@ const DELETED = 2
 const EXAMPLES = 3
 
 /** Returns a sentence for each service that has such files. */
-export async function describeUnmountedFiles(source: DockerSource, services: readonly OldService[]): Promise<readonly string[]> {
+export async function describeUnmountedFiles(
+  source: DockerSource,
+  services: readonly OldService[],
+): Promise<readonly string[]> {
   const sentences: string[] = []
   for (const service of services) {
     const paths = new Set<string>()
@@ -19,14 +22,23 @@ export async function describeUnmountedFiles(source: DockerSource, services: rea
     if (paths.size === 0) continue
     const examples = [...paths].sort().slice(0, EXAMPLES).join(', ')
     const rest = paths.size > EXAMPLES ? ` and ${paths.size - EXAMPLES} more` : ''
-    sentences.push(`${service.name} has written files outside its volumes, which stay in Docker: ${examples}${rest}; "docker diff" lists them`)
+    sentences.push(
+      `${service.name} has written files outside its volumes, which stay in Docker: ${examples}${rest}; "docker diff" lists them`,
+    )
   }
   return sentences
 }
 
-async function listWritten(source: DockerSource, { spec }: OldService, { node, container }: OldTask): Promise<readonly string[]> {
+async function listWritten(
+  source: DockerSource,
+  { spec }: OldService,
+  { node, container }: OldTask,
+): Promise<readonly string[]> {
   if (container === undefined) return []
-  const changes = await source.engine(node).json<FilesystemChange[] | null>('GET', `/containers/${container.Id}/changes`).catch(unlessMissing)
+  const changes = await source
+    .engine(node)
+    .json<FilesystemChange[] | null>('GET', `/containers/${container.Id}/changes`)
+    .catch(unlessMissing)
   if (!changes) return []
   // Docker also lists the mount points, and each folder above a change.
   const { Secrets, Configs } = containerOf(spec)
@@ -36,5 +48,7 @@ async function listWritten(source: DockerSource, { spec }: OldService, { node, c
     ...mountsOf(spec).map(({ Target }) => Target),
     ...[...(Secrets ?? []), ...(Configs ?? [])].map(({ File }) => posix.join('/', File?.Name ?? '')),
   ])
-  return changes.filter(({ Kind, Path }) => Kind !== DELETED && !ignored.has(Path) && !TEMPORARY.test(`${Path}/`)).map(({ Path }) => Path)
+  return changes
+    .filter(({ Kind, Path }) => Kind !== DELETED && !ignored.has(Path) && !TEMPORARY.test(`${Path}/`))
+    .map(({ Path }) => Path)
 }

@@ -18,11 +18,16 @@ export function checkAccess(planning: Planning, moving: readonly OldService[]): 
     note("ports and routes answer on every new node, and the rules of Docker's firewalls do not move")
   if (routing === undefined) return
   const { traefik, isIngressEnabled } = routing
-  const proxies = survey.services.filter((each) => isTraefik(each) && (each.name === traefik?.name || kept.includes(each.name)))
+  const proxies = survey.services.filter(
+    (each) => isTraefik(each) && (each.name === traefik?.name || kept.includes(each.name)),
+  )
   for (const proxy of proxies) {
     const limits = listLimits(proxy, routing)
     if (limits.length > 0)
-      ask(`${proxy.name}.ports`, `${proxy.name} takes ${limits.join(', and ')}, but Essaim's ingress would open its sites to the whole network`)
+      ask(
+        `${proxy.name}.ports`,
+        `${proxy.name} takes ${limits.join(', and ')}, but Essaim's ingress would open its sites to the whole network`,
+      )
   }
   // The user vouches for the settings of a Traefik that is not read.
   if (proxies.some(({ name }) => kept.includes(name))) return
@@ -52,7 +57,10 @@ function listEntryPoints(values: Values): EntryPoints {
   const addresses = Object.entries(values).filter(([key]) => /^entrypoints\.[^.]+\.address$/.test(key))
   if (addresses.length === 0) return [['http', { host: '', port: USUAL_PORTS.http }]]
   const { schemes } = settingsOf([importedService(addImport({}, Object.fromEntries(addresses)).labels)])
-  const declared = addresses.map(([key, text]) => ({ scheme: schemes.get(key.split('.')[1] ?? ''), address: parseAddress(text) }))
+  const declared = addresses.map(([key, text]) => ({
+    scheme: schemes.get(key.split('.')[1] ?? ''),
+    address: parseAddress(text),
+  }))
   const replaced = declared.filter(({ scheme }) => scheme !== undefined)
   // A router that names no entry point is on all of them, and the ingress serves it even if it replaces none.
   return (replaced.length > 0 ? replaced : declared).map(({ scheme = 'http', address }) => [scheme, address])

@@ -59,7 +59,12 @@ function planService(context: DataPlanning, service: OldService): ServiceData {
     mounts.push(plans[0]?.mount ?? wanted.mount)
     uses.push(...plans.flatMap(({ use }) => use ?? []))
   }
-  return { service, mounts, uses, addedVolumes: named.map(({ mount }) => formatAddedVolume(mount.Source, mount.Target)) }
+  return {
+    service,
+    mounts,
+    uses,
+    addedVolumes: named.map(({ mount }) => formatAddedVolume(mount.Source, mount.Target)),
+  }
 }
 
 /** A service without tasks has its data on the only node that can have it. */

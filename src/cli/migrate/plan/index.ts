@@ -79,7 +79,11 @@ function checkService(planning: Planning, service: OldService): void {
     if (HostIP && !HostIP.startsWith('127.')) note(`${name} keeps its port ${PublishedPort} for the address ${HostIP}`)
 }
 
-function reportDifferences({ note, ask, refuse }: Planning, name: string, differences: readonly MoveDifference[]): void {
+function reportDifferences(
+  { note, ask, refuse }: Planning,
+  name: string,
+  differences: readonly MoveDifference[],
+): void {
   for (const difference of differences) {
     const text = `${name}: ${difference.text}`
     if (difference.kind === 'question') ask(`${name}.${difference.key}`, text)

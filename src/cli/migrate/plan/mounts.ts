@@ -176,7 +176,10 @@ function checkFolderCopy(context: DataPlanning, item: DataItem, { onTarget }: Da
   if (onTarget === 'files' && !isLeftover) {
     const advice = `${keep}, as you must if both mount it from a file server, or else rename it there`
     refuse(`${name} exists on ${nodes.get(item.from)?.hostname} too; ${advice}`)
-  } else if (!copiesFolders) refuse(`${name} is copied only with --host-folders, which does not copy the permissions of the folders above it; or ${keep}`)
+  } else if (!copiesFolders)
+    refuse(
+      `${name} is copied only with --host-folders, which does not copy the permissions of the folders above it; or ${keep}`,
+    )
   else if (onTarget === 'files') note(describeLeftover(item))
 }
 

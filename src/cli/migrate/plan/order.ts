@@ -20,7 +20,8 @@ export function toStartOrder(originals: readonly Original[]): Groups {
  * and many files name none. So among equals, the services with data stop last.
  */
 export function toStopOrder(originals: readonly Original[], services: readonly NewService[]): Groups {
-  const hasData = ({ name }: Original): boolean => services.some(({ spec, nodes }) => spec.Name === name && nodes.length > 0)
+  const hasData = ({ name }: Original): boolean =>
+    services.some(({ spec, nodes }) => spec.Name === name && nodes.length > 0)
   return toStartOrder(originals)
     .toReversed()
     .flatMap((group) => [group.filter((each) => !hasData(each)), group.filter(hasData)])

@@ -4,7 +4,15 @@ import type { HttpService } from '../../../../proto/gen/dispatcher.ts'
 import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
 import { hasCode } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
-import { addImport, importedItems, importedService, linkRoutes, routeLabels, sourcesOfServices, warningsOf } from '../../../shared/http-routes/index.ts'
+import {
+  addImport,
+  importedItems,
+  importedService,
+  linkRoutes,
+  routeLabels,
+  sourcesOfServices,
+  warningsOf,
+} from '../../../shared/http-routes/index.ts'
 import { containerOf } from '../model.ts'
 import type { Planning, RoutingFacts } from './input.ts'
 
@@ -13,8 +21,11 @@ export function checkRoutes(planning: Planning, specs: readonly ServiceSpec[]): 
   if (routing === undefined) return
   const allSpecs = [...specs, ...destination.services.map(({ Spec }) => Spec)]
   const secrets = listSecretNames(planning, allSpecs)
-  const services = [planImport(planning, routing), ...allSpecs.map(toHttpService)].map((each) => withUserFiles(each, secrets))
-  for (const { name, warnings } of importedItems(services)) for (const warning of warnings) note(`Traefik's ${name}: ${warning}`)
+  const services = [planImport(planning, routing), ...allSpecs.map(toHttpService)].map((each) =>
+    withUserFiles(each, secrets),
+  )
+  for (const { name, warnings } of importedItems(services))
+    for (const warning of warnings) note(`Traefik's ${name}: ${warning}`)
 
   const sources = sourcesOfServices(services)
   const routes = linkRoutes(sources)
@@ -34,7 +45,9 @@ export function checkRoutes(planning: Planning, specs: readonly ServiceSpec[]): 
 
 function planImport({ note, refuse }: Planning, { traefik, importedMiddlewares }: RoutingFacts): HttpService {
   // The cluster shows only the names of its middlewares. Any valid one can stand for them here.
-  const stored = Object.fromEntries(importedMiddlewares.map((name) => [`traefik.http.middlewares.${name}.compress`, 'true']))
+  const stored = Object.fromEntries(
+    importedMiddlewares.map((name) => [`traefik.http.middlewares.${name}.compress`, 'true']),
+  )
   try {
     const { labels, skipped } = addImport(stored, traefik?.values ?? {})
     for (const text of skipped) note(`Traefik's ${text}`)
@@ -63,7 +76,9 @@ function toHttpService({ Name = '', Labels, EndpointSpec }: ServiceSpec): HttpSe
 /** Returns the names under which the ingress could find a secret after the move. */
 function listSecretNames({ destination, survey, leaving }: Planning, specs: readonly ServiceSpec[]): readonly string[] {
   const existing = destination.files.flatMap((file) => /^secret (.*)/.exec(file)?.[1] ?? [])
-  const ofStacks = survey.files.filter(({ kind, spec }) => kind === 'secret' && leaving.some(({ stack }) => stack === spec.Labels?.[STACK_LABEL]))
+  const ofStacks = survey.files.filter(
+    ({ kind, spec }) => kind === 'secret' && leaving.some(({ stack }) => stack === spec.Labels?.[STACK_LABEL]),
+  )
   const mounted = specs.flatMap((spec) => containerOf(spec).Secrets ?? [])
   return [
     ...existing,

@@ -18,13 +18,18 @@ export function listProofs(run: Run, name: string): readonly ReleasePoint[] {
   if (!tasks.some((task) => createdAtMs(task) >= step.startedAtMs && hasCrashed(task))) return []
   const points = run.release.points.filter(({ database }) => database === name)
   const places = listPlaces(run.view, run.serviceOf(name)).filter(isDatabasePlace)
-  const isCovered = places.length > 0 && places.every((place) => points.some(({ volumeId }) => volumeId === place.volumeId))
+  const isCovered =
+    places.length > 0 && places.every((place) => points.some(({ volumeId }) => volumeId === place.volumeId))
   const areTaken = points.every(({ goal, point }) => goal === PointGoal.TAKE_AT_START && point !== undefined)
   return isCovered && areTaken ? points : []
 }
 
 /** Has the nodes compare the files with the points. Unless the result is `unproven`, no task of the failed image starts any more. */
-export function compareFiles(run: Run, name: string, points: readonly ReleasePoint[]): 'comparing' | 'unchanged' | 'unproven' {
+export function compareFiles(
+  run: Run,
+  name: string,
+  points: readonly ReleasePoint[],
+): 'comparing' | 'unchanged' | 'unproven' {
   const { view, release } = run
   const image = imageOf(run.entryOf(name).spec)
   for (const { id, volumeId } of points)

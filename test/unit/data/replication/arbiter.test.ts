@@ -231,5 +231,8 @@ test('an owner that no node can replace loses its standbys, so that it never pau
 test('messages name nodes that share a hostname by their ids', () => {
   const hostnames = Object.entries({ a: 'debian', b: 'debian', c: 'web' })
   const group = { nodes: new Map(hostnames.map(([id, hostname]) => [id, { hostname }])) }
-  assert.deepEqual(['a', 'b', 'c', 'gone'].map((id) => nameNode(group as never, id)), ['a', 'b', 'web', 'gone'])
+  assert.deepEqual(
+    ['a', 'b', 'c', 'gone'].map((id) => nameNode(group as never, id)),
+    ['a', 'b', 'web', 'gone'],
+  )
 })
