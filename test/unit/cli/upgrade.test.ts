@@ -5,13 +5,13 @@ import { upgrade } from '../../../src/cli/machines/maintenance.ts'
 
 /** Returns the status of `swarm upgrade --undo`, if the cluster has these errors at its start and at its end. */
 function undo(before: string, after: string): Promise<unknown> {
-  const json = async (method: string) => ({
+  const call = async (route: string) => ({
     ID: '1',
     Message: '',
-    ...(method === 'POST' ? { State: 'undoing', Error: before } : { State: 'stopped', Error: after }),
+    ...(route.startsWith('POST') ? { State: 'undoing', Error: before } : { State: 'stopped', Error: after }),
   })
   const cli = {
-    client: () => ({ json }),
+    client: () => ({ call }),
     stdout: { write: () => true },
     now: () => 0,
     signal: new AbortController().signal,
