@@ -5,7 +5,8 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { invalidArgument } from '../shared/base/errors.ts'
 import type { CommandSpec, OptionValues, Cli } from './command.ts'
-import { pemFile, specWithFlags, type SwarmSpecObject } from './swarm-spec.ts'
+import { pemFile, specWithFlags } from './swarm-spec.ts'
+import type { SwarmSpecObject } from './swarm-types.ts'
 
 /** Polling interval. A rotation takes seconds, or until all nodes that are down have returned. */
 const POLL_MS = 500

@@ -3,33 +3,8 @@ import { readFileSync } from 'node:fs'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 import type { EngineClient } from './client.ts'
 import type { OptionSpec, OptionValues } from './command.ts'
+import type { SwarmSpecObject } from './swarm-types.ts'
 import { parseDuration } from './values.ts'
-
-export interface TlsInfoObject {
-  readonly TrustRoot?: string
-  readonly CertIssuerSubject?: string
-  readonly CertIssuerPublicKey?: string
-}
-
-export interface SwarmSpecObject {
-  readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number }
-  readonly Raft: Record<string, number>
-  readonly Dispatcher: { readonly HeartbeatPeriod?: number }
-  readonly CAConfig: Record<string, unknown>
-  readonly EncryptionConfig: { readonly AutoLockManagers?: boolean; readonly EncryptOverlays?: boolean }
-  readonly Repository?: { readonly URL: string; readonly Key: string }
-  readonly [key: string]: unknown
-}
-
-export interface SwarmObject {
-  readonly ID: string
-  readonly Version: { readonly Index: number }
-  readonly Spec: SwarmSpecObject
-  readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
-  readonly DataPathPort: number
-  readonly TLSInfo?: TlsInfoObject
-  readonly RootRotationInProgress?: boolean
-}
 
 export const ADDRESS_OPTIONS: readonly OptionSpec[] = [
   { flags: '--advertise-addr <address>', help: 'Advertised address (format: "<ip|interface>[:port]")' },

@@ -2,7 +2,32 @@
 import type { ServiceAutomation } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
 import type { Replies } from '../shared/api-types/calls.ts'
-import type { SwarmObject } from './swarm-spec.ts'
+
+export interface TlsInfoObject {
+  readonly TrustRoot?: string
+  readonly CertIssuerSubject?: string
+  readonly CertIssuerPublicKey?: string
+}
+
+export interface SwarmSpecObject {
+  readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number }
+  readonly Raft: Record<string, number>
+  readonly Dispatcher: { readonly HeartbeatPeriod?: number }
+  readonly CAConfig: Record<string, unknown>
+  readonly EncryptionConfig: { readonly AutoLockManagers?: boolean; readonly EncryptOverlays?: boolean }
+  readonly Repository?: { readonly URL: string; readonly Key: string }
+  readonly [key: string]: unknown
+}
+
+export interface SwarmObject {
+  readonly ID: string
+  readonly Version: { readonly Index: number }
+  readonly Spec: SwarmSpecObject
+  readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
+  readonly DataPathPort: number
+  readonly TLSInfo?: TlsInfoObject
+  readonly RootRotationInProgress?: boolean
+}
 
 export interface Versioned {
   readonly ID: string

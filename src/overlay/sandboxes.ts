@@ -4,7 +4,7 @@ import { notFound, permissionDenied } from '../shared/base/errors.ts'
 import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
 import { checkEncryption } from './host-settings.ts'
-import type { KernelStep, StepResult, OpenedSocket } from './model/steps.ts'
+import type { KernelStep, KernelResult, OpenedSocket } from './model/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
 import { mtuOf, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import { returnSteps } from './plan/plugin-link.ts'
@@ -119,7 +119,7 @@ export class Sandboxes {
     return announcementSteps(record.netnsPath, endpoint, this.#o.state.find(endpoint.networkId))
   }
 
-  async #serveDns(record: SandboxRecord, results: readonly StepResult[]): Promise<void> {
+  async #serveDns(record: SandboxRecord, results: readonly KernelResult[]): Promise<void> {
     if (record.resolver === undefined) return
     const [udp, tcp] = results.slice(-2) as [OpenedSocket, OpenedSocket]
     await this.#o.resolvers.serve(record.containerId, { udp, tcp })

@@ -400,7 +400,7 @@ test('a stack is deployed again right after its removal, while its tasks take th
     `version: "3.9"
 services:
   web: { image: ${IMAGE}, environment: { TASK: "{{.Task.Name}}" }, deploy: { replicas: 2 } }
-  slow: { image: ${IMAGE}, command: ["sleep", "100000"], stop_grace_period: 5s, deploy: { replicas: 2 } }
+  slow: { image: ${IMAGE}, command: ["sleep", "100000"], stop_grace_period: 30s, deploy: { replicas: 2 } }
 `,
   )
   const up = async (): Promise<void> => {

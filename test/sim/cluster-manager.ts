@@ -12,7 +12,7 @@ import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import type { RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import {
   RotatingCredentials,
-  type Caller,
+  type RpcCaller,
   type ManagerCaller,
   type ServiceDefinitionOf,
 } from '../../src/manager/rpc/index.ts'
@@ -154,14 +154,14 @@ export class SimManager {
   }
 
   /** Makes a call as the node with this certificate. */
-  askAs(caller: Caller, method: Method, request: unknown): Promise<unknown> {
+  askAs(caller: RpcCaller, method: Method, request: unknown): Promise<unknown> {
     return this.#serve(method, request, caller, undefined)
   }
 
   #serve(
     method: Method,
     request: unknown,
-    caller: Caller,
+    caller: RpcCaller,
     forwardedBy: string | undefined,
     signal = new AbortController().signal,
   ): Promise<unknown> {

@@ -21,7 +21,7 @@ import type { DeepPartial, Service, Task } from '../../proto/gen/objects.ts'
 import { ReleaseRequest, WantedStack, type ReleaseReply } from '../../proto/gen/releases.ts'
 import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { STACK_LABEL } from '../../src/shared/base/stack-labels.ts'
-import type { Caller } from '../../src/manager/rpc/index.ts'
+import type { RpcCaller } from '../../src/manager/rpc/index.ts'
 import { containerOf } from '../../src/manager/service-state.ts'
 import type { ReadView, WriteView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
@@ -178,7 +178,7 @@ export class ReleaseScene {
   /** The host folders and volumes that are not empty. */
   readonly withFiles = new Set<string>()
   /** Who makes the calls. */
-  caller: Caller = { kind: 'local' }
+  caller: RpcCaller = { kind: 'local' }
 
   constructor(seed: number, createWorker: CreateWorker = (around, nodeId) => new SimWorker(around, nodeId)) {
     this.cluster = new ClusterScene(seed, this.checkers, undefined, (around, nodeId) => {

@@ -3,7 +3,7 @@ import { parseCertificates } from '../../shared/base/certificate-chain.ts'
 import { invalidArgument, notFound, unauthenticated } from '../../shared/base/errors.ts'
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import type { Caller } from '../rpc/contract.ts'
+import type { RpcCaller } from '../rpc/contract.ts'
 import type { NodeRoleName } from '../../shared/peer/identity.ts'
 import { roleOfToken, TOKEN_ADVICE } from './tokens.ts'
 
@@ -18,7 +18,7 @@ export type Issuance =
 export function decideIssuance(
   cluster: Cluster,
   token: string,
-  caller: Caller,
+  caller: RpcCaller,
   nodeOf: (nodeId: string) => Node | undefined,
 ): Issuance {
   if (token !== '') {

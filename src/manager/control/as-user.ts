@@ -12,13 +12,13 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { ProcessorShare } from '../../shared/base/processor-share.ts'
-import type { CallContext, Caller, MountedService } from '../rpc/contract.ts'
+import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
 import { find } from './references.ts'
 import { tasksOfContainer } from './tasks.ts'
 
-type UserCaller = Extract<Caller, { kind: 'user' }>
+type UserCaller = Extract<RpcCaller, { kind: 'user' }>
 
 /**
  * The leader has one thread for all calls and loops. So a user that has had its share of it waits.

@@ -7,7 +7,7 @@
 import type { ServerDuplexStream } from '@grpc/grpc-js'
 
 /** The client of a call, as verified by the transport. */
-export type Caller =
+export type RpcCaller =
   /** essaimd of the same node, over the unix socket. */
   | { readonly kind: 'local' }
   /** essaimd of a manager, on behalf of a viewer or deployer. For `images`, see `Deployer` in src/shared/access. */
@@ -19,7 +19,7 @@ export type Caller =
 
 export interface CallContext {
   /** The original client, even if another manager forwarded the call. */
-  readonly caller: Caller
+  readonly caller: RpcCaller
   /** The manager that forwarded the call. */
   readonly forwardedBy?: string
   /** True for a read whose client prefers an old answer to none. This manager serves it, also without a majority. */

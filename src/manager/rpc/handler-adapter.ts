@@ -15,7 +15,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../shared/peer/authorisation.ts'
 import type {
   CallContext,
-  Caller,
+  RpcCaller,
   DuplexHandler,
   MessageSink,
   MountedService,
@@ -41,7 +41,7 @@ export interface AdapterComponents {
   /** Returns true if a refusal may be logged now. `about` identifies the client and the reason. */
   mayWarn(about: string): boolean
   /** Returns the client, and the manager that forwarded the call. Throws if the client is refused. */
-  identify(call: IncomingCall): { readonly caller: Caller; readonly forwardedBy?: string }
+  identify(call: IncomingCall): { readonly caller: RpcCaller; readonly forwardedBy?: string }
   /** Returns true if a client without a certificate may make another call now. */
   admitAnonymous(address: string): boolean
   /** Serves a unary call on the leader, by forwarding it if necessary. If absent, this server serves all calls. */

@@ -11,7 +11,7 @@
  */
 export { callUnary, serverStream, openLocalChannel, openManagerChannel } from './client.ts'
 export { mount } from './contract.ts'
-export type { Caller, Handlers, MessageSink, MountedService, ServiceDefinitionOf } from './contract.ts'
+export type { RpcCaller, Handlers, MessageSink, MountedService, ServiceDefinitionOf } from './contract.ts'
 export { RotatingCredentials, type CredentialSource, type NodeCredentials } from '../../shared/peer/credentials.ts'
 export {
   ChannelManagerCaller,

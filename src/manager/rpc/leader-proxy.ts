@@ -9,7 +9,7 @@ import { Metadata, type Client } from '@grpc/grpc-js'
 import { unauthenticated, unavailable, type EssaimError } from '../../shared/base/errors.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { callUnary, openManagerChannel } from './client.ts'
-import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
+import type { CallContext, RpcCaller, ServiceDefinitionOf } from './contract.ts'
 import { FORWARDED_CALLER_KEY, onlyReads } from '../../shared/peer/authorisation.ts'
 import type { CredentialSource } from '../../shared/peer/credentials.ts'
 import { FORWARD_TIMEOUT_MS, LAST_ANSWER_MS, LEADER_WAIT_MS } from './limits.ts'
@@ -30,7 +30,7 @@ export interface ManagerCaller {
     address: string,
     method: ServiceDefinitionOf[string],
     request: unknown,
-    caller: Caller,
+    caller: RpcCaller,
     signal: AbortSignal,
   ): Promise<unknown>
   close(): void
@@ -174,7 +174,7 @@ export class ChannelManagerCaller implements ManagerCaller {
     address: string,
     method: ServiceDefinitionOf[string],
     request: unknown,
-    caller: Caller,
+    caller: RpcCaller,
     signal: AbortSignal,
   ): Promise<unknown> {
     const metadata = new Metadata()
@@ -203,7 +203,7 @@ export class ChannelManagerCaller implements ManagerCaller {
 }
 
 /** Returns the original client of a forwarded call; undefined if the call is direct. */
-export function forwardedCaller(metadata: Metadata): Caller | undefined {
+export function forwardedCaller(metadata: Metadata): RpcCaller | undefined {
   const text = metadata.get(FORWARDED_CALLER_KEY)[0]
   if (typeof text !== 'string') return undefined
   const parsed: unknown = JSON.parse(text)
@@ -212,7 +212,7 @@ export function forwardedCaller(metadata: Metadata): Caller | undefined {
   throw unauthenticated('caller-unknown', 'the call was forwarded for an unknown kind of client')
 }
 
-function isCaller(value: unknown): value is Caller {
+function isCaller(value: unknown): value is RpcCaller {
   if (typeof value !== 'object' || value === null || !('kind' in value)) return false
   if (value.kind === 'local') return true
   if (value.kind === 'user')

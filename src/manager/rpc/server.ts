@@ -7,7 +7,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { unauthenticated } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ruleOf } from '../../shared/peer/authorisation.ts'
-import type { Caller, MountedService } from './contract.ts'
+import type { RpcCaller, MountedService } from './contract.ts'
 import { currentRole, type Handshake, type NodeRoleName } from '../../shared/peer/identity.ts'
 import { localTarget } from './client.ts'
 import type { CredentialSource } from '../../shared/peer/credentials.ts'
@@ -195,7 +195,7 @@ export class ControlServer {
     this.#servers[isNode ? client.identity.role : 'anonymous'].injector.injectConnection(socket)
   }
 
-  #identify(call: IncomingCall): { readonly caller: Caller; readonly forwardedBy?: string } {
+  #identify(call: IncomingCall): { readonly caller: RpcCaller; readonly forwardedBy?: string } {
     const address = call.getPeer()
     const connection = this.#connections.get(address)
     if (!connection) throw unauthenticated('connection-gone', 'the connection has ended')
@@ -206,7 +206,7 @@ export class ControlServer {
     const standing = this.#components.isRemoved(nodeId) ? 'removed' : (this.#components.roleOf(nodeId) ?? 'worker')
     const role = currentRole(client.identity, standing)
     if (role === 'manager' && ruleOf(call.getPath())?.callers.includes('worker') !== true) this.#privileged.add(socket)
-    const direct: Caller = { kind: 'node', nodeId, role, address }
+    const direct: RpcCaller = { kind: 'node', nodeId, role, address }
     // Only a manager may forward calls of other clients.
     const original = role === 'manager' ? forwardedCaller(call.metadata) : undefined
     return original ? { caller: original, forwardedBy: nodeId } : { caller: direct }

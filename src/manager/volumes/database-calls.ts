@@ -3,7 +3,7 @@ import { DumpReader } from '../../../proto/gen/backup.ts'
 import { Task, type Node, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { UpgradePlan, VolumesService } from '../../../proto/gen/volumes.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
-import type { Caller, Handlers } from '../rpc/contract.ts'
+import type { RpcCaller, Handlers } from '../rpc/contract.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { recordPlaces } from './places.ts'
@@ -28,14 +28,14 @@ export function createDatabaseHandlers(store: Store): Omit<Handlers<typeof Volum
   }
 }
 
-function requireNode(view: ReadView, caller: Caller): Node {
+function requireNode(view: ReadView, caller: RpcCaller): Node {
   const node = caller.kind === 'node' ? view.get('node', caller.nodeId) : undefined
   if (node === undefined) throw permissionDenied('role-not-authorized', 'only a node can make this call')
   return node
 }
 
 /** @throws permission-denied unless the caller is the working node of an upgrade of that volume */
-function requireUpgrade(view: ReadView, caller: Caller, volumeId: string) {
+function requireUpgrade(view: ReadView, caller: RpcCaller, volumeId: string) {
   const volume = view.get('volume', volumeId)
   const operation = volume?.operation
   if (volume === undefined || operation?.nodeId !== requireNode(view, caller).id || operation.kind?.$case !== 'upgrade')
@@ -44,7 +44,7 @@ function requireUpgrade(view: ReadView, caller: Caller, volumeId: string) {
 }
 
 /** The node gets only the secrets that the old and the new task would bring there too. */
-function toPlan(view: ReadView, caller: Caller, volumeId: string): UpgradePlan {
+function toPlan(view: ReadView, caller: RpcCaller, volumeId: string): UpgradePlan {
   const { operation, upgrade } = requireUpgrade(view, caller, volumeId)
   const entry = view.get('releaseContent', upgrade.releaseId)?.services.find(({ name }) => name === upgrade.serviceName)
   const toReader = (spec: ServiceSpec | undefined): DumpReader => {

@@ -13,7 +13,7 @@ import { forwardRules, openForward } from './host-firewall.ts'
 import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { openBoundSocket } from './sockets.ts'
-import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from '../model/steps.ts'
+import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, KernelResult } from '../model/steps.ts'
 import { redirectFlows } from './udp-flows.ts'
 
 type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: Kind }>
@@ -212,11 +212,11 @@ function hasFlows(spaces: Namespaces, ns: string): boolean {
   }
 }
 
-function execute(namespaces: Namespaces, step: KernelStep): StepResult {
+function execute(namespaces: Namespaces, step: KernelStep): KernelResult {
   const run = executors[step.do] as (namespaces: Namespaces, step: KernelStep) => unknown
   try {
     // steps.ts documents the result of each step. Most steps have none.
-    return run(namespaces, step) as StepResult
+    return run(namespaces, step) as KernelResult
   } catch (thrown) {
     const name = thrown instanceof EssaimError ? thrown.facts.errno : systemErrorCode(thrown)
     if (typeof name === 'string' && step.tolerate?.includes(name) === true) return undefined
@@ -250,11 +250,11 @@ function toFailure(thrown: unknown, group: number, index: number): FailureRecord
 
 /** Runs each group of a batch until its end or its first failure. */
 export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
-  const results: StepResult[] = []
+  const results: KernelResult[] = []
   const failures: FailureRecord[] = []
   namespaces.startBatch()
   for (const [group, steps] of batch.groups.entries()) {
-    const done: StepResult[] = []
+    const done: KernelResult[] = []
     try {
       for (const step of steps) done.push(execute(namespaces, step))
     } catch (thrown) {

@@ -8,7 +8,7 @@ import type {
   Observation,
   ObservationDepth,
   KernelStep,
-  StepResult,
+  KernelResult,
 } from '../model/steps.ts'
 
 export interface KernelBatchOptions {
@@ -41,7 +41,7 @@ export class Kernel {
   }
 
   /** Runs the steps in order. After a failure, it runs the undo steps and rejects with the failure. */
-  async run(steps: readonly KernelStep[], options: KernelBatchOptions = {}): Promise<readonly StepResult[]> {
+  async run(steps: readonly KernelStep[], options: KernelBatchOptions = {}): Promise<readonly KernelResult[]> {
     if (steps.length === 0) return []
     const answer = await this.#send(
       options.continueAfterFailure === true ? steps.map((step) => [step]) : [steps],

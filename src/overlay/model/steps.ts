@@ -266,7 +266,7 @@ export interface Observation {
   readonly wireguard?: ObservedWireguard
 }
 
-export type StepResult =
+export type KernelResult =
   | OpenedSocket
   | Observation
   | readonly number[]
@@ -299,7 +299,7 @@ export interface Batch {
 export interface BatchAnswer {
   readonly id: number
   /** Results of all steps in order. Undefined for steps that failed or did not run. */
-  readonly results: readonly StepResult[]
+  readonly results: readonly KernelResult[]
   /** At most one failure for each group, in order. */
   readonly failures: readonly FailureRecord[]
 }

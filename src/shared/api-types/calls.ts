@@ -52,9 +52,9 @@ type BodyPart<Route> = Route extends { body: infer Schema }
   : { readonly body?: never }
 
 /** The `params`, `query` and `body` that a route takes. */
-export type RequestOf<Name> = ParamsPart<Name> &
+export type RouteRequest<Name> = ParamsPart<Name> &
   (Name extends OwnRoute ? QueryPart<OwnRoutes[Name]> & BodyPart<OwnRoutes[Name]> : PlainRequest)
 
 /** The argument after a route's name: its request, with a client's own options. It is optional if all of it is. */
 export type RequestArgument<Name, Options> =
-  object extends RequestOf<Name> ? [request?: RequestOf<Name> & Options] : [request: RequestOf<Name> & Options]
+  object extends RouteRequest<Name> ? [request?: RouteRequest<Name> & Options] : [request: RouteRequest<Name> & Options]

@@ -1,11 +1,8 @@
 /** Problems and alerts: what clients may load. The schemas are in `routes/`. */
 import type { Problem } from './routes/status.ts'
 
+export { ALERT_FORMATS, type AlertFormat } from './allowed-values.ts'
 export type * from './routes/status.ts'
-
-/** `heartbeat` gets no alerts. It is called every minute while the managers have a majority. */
-export const ALERT_FORMATS = ['json', 'slack', 'discord', 'ntfy', 'email', 'heartbeat'] as const
-export type AlertFormat = (typeof ALERT_FORMATS)[number]
 
 /** The beginning or the end of one problem. It may arrive twice. It is also repeated when a warning becomes critical. */
 export interface AlertNotice {

@@ -2,7 +2,7 @@
  * Translates texts that come without a cause: those of Docker, and of Essaim before feature level 8. Such texts also stay
  * in stores and backups. The patterns describe what those programs wrote, so they do not follow our own wording.
  */
-import type { TaskCause } from './tasks.ts'
+import type { TaskCause } from './task-codes.ts'
 
 const PREFIXES = [
   ['no-suitable-node', /^no suitable node/],

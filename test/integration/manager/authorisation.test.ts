@@ -11,7 +11,7 @@ import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../../src/manager/ca/authority.ts'
 import { refusal, ruledPaths } from '../../../src/shared/peer/authorisation.ts'
-import type { Caller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/contract.ts'
+import type { RpcCaller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/contract.ts'
 import type { NodeRoleName } from '../../../src/shared/peer/identity.ts'
 import {
   ControlServer,
@@ -124,7 +124,11 @@ describe('authorisation of every method for every kind of caller', () => {
     assert.deepEqual(methods.map((method) => method.path).sort(), [...ruledPaths()].sort()))
 
   /** `as` is the caller's kind in the table, or undefined if every call must be refused. */
-  async function walk(credentials: NodeCredentials, as: Caller | undefined, refused: readonly string[]): Promise<void> {
+  async function walk(
+    credentials: NodeCredentials,
+    as: RpcCaller | undefined,
+    refused: readonly string[],
+  ): Promise<void> {
     const channel = openManagerChannel(address, credentials, { clusterId: CLUSTER_ID })
     try {
       for (const method of methods) {
@@ -136,7 +140,7 @@ describe('authorisation of every method for every kind of caller', () => {
       channel.close()
     }
   }
-  const node = (nodeId: string, role: NodeRoleName): Caller => ({ kind: 'node', nodeId, role, address: '' })
+  const node = (nodeId: string, role: NodeRoleName): RpcCaller => ({ kind: 'node', nodeId, role, address: '' })
 
   test('no certificate', () =>
     walk({ ca: root.certificatePem, certificate: '', privateKey: '' }, { kind: 'anonymous', address: '' }, [

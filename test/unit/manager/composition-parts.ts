@@ -3,7 +3,7 @@ import { unavailable } from '../../../src/shared/base/errors.ts'
 import { channelPair, type RelayConnector } from '../../../src/manager/dispatcher/index.ts'
 
 export { RotatingCredentials } from '../../../src/manager/rpc/index.ts'
-export type { Caller, ManagerCaller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/index.ts'
+export type { RpcCaller, ManagerCaller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/index.ts'
 
 /** The relay never connects, because there are no agents. */
 export const unavailableManager: RelayConnector = {

@@ -27,7 +27,7 @@ import { MemoryNetwork } from '../../kit/memory-network.ts'
 import {
   RotatingCredentials,
   unavailableManager,
-  type Caller,
+  type RpcCaller,
   type ManagerCaller,
   type MountedService,
   type ServiceDefinitionOf,
@@ -88,7 +88,7 @@ class Group implements ManagerCaller {
   }
 
   /** Calls another manager's handler directly, as its gRPC server would. */
-  call(address: string, method: Method, request: unknown, caller: Caller): Promise<unknown> {
+  call(address: string, method: Method, request: unknown, caller: RpcCaller): Promise<unknown> {
     const manager = this.managers.get(address)
     if (!manager) return Promise.reject(new Error(`no manager at ${address}`))
     return manager.leaderProxy.serve(
@@ -100,7 +100,7 @@ class Group implements ManagerCaller {
   }
 
   /** A new node with a manager's certificate. */
-  async admit(one: Manager): Promise<Extract<Caller, { readonly kind: 'node' }>> {
+  async admit(one: Manager): Promise<Extract<RpcCaller, { readonly kind: 'node' }>> {
     const tokens = one.store.view((view) => view.cluster()?.rootCa?.joinTokens)
     const { csrPem } = await createRequest()
     const { nodeId } = await this.ask<{ readonly nodeId: string }>(
@@ -113,7 +113,7 @@ class Group implements ManagerCaller {
   }
 
   /** Joins a second manager as a voter. */
-  async joined(one: Manager, first: Member, joiner: Extract<Caller, { readonly kind: 'node' }>): Promise<Manager> {
+  async joined(one: Manager, first: Member, joiner: Extract<RpcCaller, { readonly kind: 'node' }>): Promise<Manager> {
     const reply = await this.ask<{ readonly raftId: number }>(one, MembershipService.join, joinRequest, joiner)
     assert.equal(reply.raftId, 2)
     const two = this.make(member(2, joiner.nodeId), { mode: 'join', peers: [first] })
@@ -127,7 +127,7 @@ class Group implements ManagerCaller {
   }
 
   /** Calls a manager, and advances the clock until it answers. */
-  async ask<T>(manager: Manager, method: Method, request: unknown, caller: Caller = { kind: 'local' }): Promise<T> {
+  async ask<T>(manager: Manager, method: Method, request: unknown, caller: RpcCaller = { kind: 'local' }): Promise<T> {
     const reply = manager.leaderProxy.serve(method, request, { caller, signal: new AbortController().signal }, () =>
       handle(manager, method, request, caller),
     )
@@ -149,7 +149,7 @@ class Group implements ManagerCaller {
   }
 }
 
-function handle(manager: Manager, method: Method, request: unknown, caller: Caller): Promise<unknown> {
+function handle(manager: Manager, method: Method, request: unknown, caller: RpcCaller): Promise<unknown> {
   for (const service of [manager.control, ...manager.services] satisfies MountedService[]) {
     for (const [name, known] of Object.entries(service.definition)) {
       if (known.path !== method.path) continue

@@ -1,7 +1,7 @@
 /** How a route is declared. */
 import * as z from 'zod/mini'
 import type { RouteName } from '../route-names.ts'
-import type { UserRole } from '../users.ts'
+import type { UserRole } from '../allowed-values.ts'
 
 /**
  * A request has a `body`, an `upload` or neither. An answer has a `reply`, `lines`, a `download` or nothing.

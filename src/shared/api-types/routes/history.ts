@@ -1,6 +1,6 @@
 /** What happened in the cluster. Viewers and deployers get the entries of their stacks and of nodes. */
 import * as z from 'zod/mini'
-import { HISTORY_LEVELS, MAX_QUERY_RECORDS } from '../history.ts'
+import { HISTORY_LEVELS, MAX_QUERY_RECORDS } from '../allowed-values.ts'
 import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 /** Clients must accept kinds that they do not know. */

@@ -1,6 +1,6 @@
 /** The search in the logs of services. Viewers and deployers get the services of their stacks. */
 import * as z from 'zod/mini'
-import { MAX_LOG_TAIL } from '../logs.ts'
+import { MAX_LOG_TAIL } from '../allowed-values.ts'
 import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 /** Compiling a pattern takes time in essaimd. */

@@ -1,6 +1,6 @@
 /** Metrics. Viewers and deployers get the nodes, and the services, tasks and routes of their stacks. */
 import * as z from 'zod/mini'
-import { METRIC_NAMES, SERIES_KINDS } from '../metrics.ts'
+import { METRIC_NAMES, SERIES_KINDS } from '../allowed-values.ts'
 import { between, FLAG, INTEGER, NUMBER, TEXT, TEXTS, type Infer, type RouteTable } from './declaration.ts'
 
 export const SeriesParameters = z.object({

@@ -1,6 +1,6 @@
 /** Problems and alerts. */
 import * as z from 'zod/mini'
-import { ALERT_FORMATS } from '../status.ts'
+import { ALERT_FORMATS } from '../allowed-values.ts'
 import { FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 export const ProblemKind = z.enum([

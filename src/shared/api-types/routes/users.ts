@@ -1,7 +1,6 @@
 /** Users and the audit log. See docs/design/access.md. */
 import * as z from 'zod/mini'
-import { GRANT_NAMES, type GrantName } from '../users.ts'
-import { MAX_QUERY_RECORDS } from '../history.ts'
+import { GRANT_NAMES, MAX_QUERY_RECORDS, type GrantName } from '../allowed-values.ts'
 import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 const GRANT_LISTS = Object.fromEntries(GRANT_NAMES.map((name) => [name, TEXTS])) as Record<GrantName, typeof TEXTS>

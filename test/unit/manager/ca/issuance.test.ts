@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Cluster, Node, NodeRole } from '../../../../proto/gen/objects.ts'
 import { blacklistWith, certificateLifeMs, decideIssuance } from '../../../../src/manager/ca/issuance.ts'
-import type { Caller } from '../../../../src/manager/rpc/contract.ts'
+import type { RpcCaller } from '../../../../src/manager/rpc/contract.ts'
 
 const WORKER_TOKEN = 'SWMTKN-1-worker'
 const MANAGER_TOKEN = 'SWMTKN-1-manager'
@@ -10,8 +10,8 @@ const cluster = Cluster.fromPartial({
   id: 'c',
   rootCa: { joinTokens: { worker: WORKER_TOKEN, manager: MANAGER_TOKEN } },
 })
-const anonymous: Caller = { kind: 'anonymous', address: '10.0.0.1:1' }
-const node = (id: string, role: 'worker' | 'manager'): Caller => ({
+const anonymous: RpcCaller = { kind: 'anonymous', address: '10.0.0.1:1' }
+const node = (id: string, role: 'worker' | 'manager'): RpcCaller => ({
   kind: 'node',
   nodeId: id,
   role,

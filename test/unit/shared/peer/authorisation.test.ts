@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { toKind, refusal, ruledPaths, ruleOf, type CallerKind } from '../../../../src/shared/peer/authorisation.ts'
-import type { Caller } from '../../../../src/manager/rpc/contract.ts'
+import type { RpcCaller } from '../../../../src/manager/rpc/contract.ts'
 import { managerServices } from '../../../kit/rpc-services.ts'
 
-const CALLERS: Readonly<Record<CallerKind, Caller>> = {
+const CALLERS: Readonly<Record<CallerKind, RpcCaller>> = {
   user: { kind: 'user', userId: 'u', images: [] },
   local: { kind: 'local' },
   manager: { kind: 'node', nodeId: 'm', role: 'manager', address: '10.0.0.1:1' },

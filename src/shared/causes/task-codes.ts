@@ -1,0 +1,31 @@
+/** The causes that a task can have. `tasks.ts` reads and checks them. */
+
+/** Causes that have no facts. */
+export const PLAIN_CODES = [
+  'no-address',
+  'no-suitable-node',
+  'node-unsuitable',
+  'volume-unavailable',
+  'no-such-image',
+  'cannot-run-command',
+  'database-missing',
+  'database-version',
+  'disk-full',
+  'port-closed',
+  'ended-early',
+  'other',
+] as const
+
+export const DATABASE_HOLDERS = ['container', 'old-task', 'replica', 'other-service', 'lost-node'] as const
+
+/** Who uses the files that a database server waits for. An `old-task` is of the same slot, and a `replica` of another. */
+export type DatabaseHolder = (typeof DATABASE_HOLDERS)[number]
+
+export type TaskCause =
+  | { readonly code: (typeof PLAIN_CODES)[number] }
+  | { readonly code: 'exited' | 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
+  | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
+  /** `lackedMemory`: the kernel had killed one of its processes. */
+  | { readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean }
+  /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
+  | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
