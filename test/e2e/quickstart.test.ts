@@ -33,14 +33,14 @@ async function essaim(...args: readonly string[]): Promise<string> {
   return `${stdout}${stderr}`.trim()
 }
 
-/** Runs the README's commands for the service with data, and for the release. */
+/** Runs the tutorial's commands for a lost machine, and then those of the README. */
 async function assertReadmeWorks(): Promise<void> {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
-  const lines = commands.slice(
-    commands.findIndex((line) => line.includes(':8081/')),
-    commands.indexOf('npm test'),
+  const lostMachine = commandsOf(join(ROOT, 'docs/tutorial.md')).get('Lose a machine') ?? []
+  const lines = [...lostMachine, ...commands.slice(1, commands.indexOf('npm test'))]
+  const script = [`cd ${ROOT}`, 'PATH=$PWD/bin:$PATH', 'docker() { essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join(
+    '\n',
   )
-  const script = [`cd ${ROOT}`, 'docker() { bin/essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join('\n')
   const env = { DOCKER_HOST: 'unix:///run/essaim/manager1.sock' }
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })
   assert.equal(status, 0, stdout + stderr)

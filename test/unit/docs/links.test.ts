@@ -28,3 +28,10 @@ for (const page of pages) {
     }
   })
 }
+
+test('the index lists every guide', () => {
+  const index = readFileSync(join(ROOT, 'docs/README.md'), 'utf8')
+  const guides = globSync('guides/*.md', { cwd: join(ROOT, 'docs') })
+  const unlisted = guides.filter((guide) => !index.includes(`(${guide})`))
+  assert.deepEqual(unlisted, [])
+})
