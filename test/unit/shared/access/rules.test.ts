@@ -140,6 +140,11 @@ test("a deployer can keep what a migration has added, but cannot make its own mo
   assert.equal(allows(spec({}, listing('shop_a:/usr/bin')), migrated), false)
 })
 
+test('a deployer can set the labels that the messages about restore points and upgrades name', () => {
+  const labels = { 'essaim.restore-points': 'required', 'essaim.database.upgrades-itself': 'true' }
+  assert.equal(allows(spec({}, { Labels: { [STACK]: 'shop', ...labels } })), true)
+})
+
 test("a deployer cannot end an admin's rule for backups by removing the service or its mount", () => {
   const Labels = { [STACK]: 'shop', 'essaim.backup.keep': 'yearly=10' }
   const Mounts = [{ Type: 'volume', Source: 'shop_db', Target: '/d' }]
