@@ -18,6 +18,7 @@ import { isMissing } from './interference.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
+import { advisePeriodicPoints } from './point-steps.ts'
 import { hasEnded, isChange, isSameVersion, listReleases, listServices, newStep } from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
@@ -321,6 +322,7 @@ export function finish(run: Run): void {
     return
   }
   if (hasFailed) noteDataRollback(run)
+  else advisePeriodicPoints(run)
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.

@@ -1,4 +1,5 @@
 /** Asks before a release separates a service from its data, or gives a database an image that may harm its files. */
+import { ReleaseState } from '../../../../proto/gen/objects.ts'
 import type { Mount, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
@@ -10,7 +11,8 @@ import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listP
 import type { IsEmpty } from '../../volumes/index.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
-import { sharesData } from './specs.ts'
+import { listReleases } from './records.ts'
+import { runsOnce, sharesData } from './specs.ts'
 import { planUpgrade } from './upgrades.ts'
 
 /** What was true before the planner changed its draft. */
@@ -40,6 +42,8 @@ export function planData(
     // Without a question, the consent answers the refusal of a node. One for a folder of dumps gives no database up.
     const isConfirmed = facts.confirmed.includes(toQuestionId(name)) && asked !== 'other-mounts'
     const leavesData = hasPlaces && (isConfirmed || insists(facts))
+    const hasAgreed = facts.confirmed.includes(toQuestionId(name)) && (leavesData || asked !== undefined)
+    if (hasAgreed && !runsOnce(spec)) noteWayBack(draft, entry)
     return { ...entry, ...(leavesData && { leavesData }), ...(upgradedVolumeId && { upgradedVolumeId }) }
   })
   if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
@@ -58,6 +62,13 @@ interface Change {
 const toQuestionId = (name: string): string => `other-data:${name}`
 
 const insists = ({ target }: DataFacts): boolean => target?.$case === 'rollback' && target.value.olderDatabases
+
+function noteWayBack({ writer: { view, stack }, notes }: Draft, { name, wasDatabase }: ReleaseService): void {
+  const running = listReleases(view, stack).find(({ state }) => state === ReleaseState.COMPLETE)
+  if (running === undefined) return
+  const command = `essaim stack rollback ${wasDatabase ? '--older-databases ' : ''}${stack} ${running.number}`
+  notes.push(`the files that ${name} leaves stay where they are; "${command}" returns to them`)
+}
 
 function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name, spec }: Change): void {
   const old = services.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))?.before

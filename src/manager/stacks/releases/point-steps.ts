@@ -12,11 +12,13 @@ import {
   type ReleaseStep,
   type Volume,
 } from '../../../../proto/gen/objects.ts'
+import { REPLICATED } from '../../../shared/replication/index.ts'
 import { followPoint, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
 import { imageOf } from './databases.ts'
 import { formatObstacle } from './plan-points.ts'
 import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
+import { hasPeers, isDatabase, listWrittenVolumes } from './stack-data.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
 
 /** A demanded point may cost as much as a backup. */
@@ -108,6 +110,19 @@ function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): Step
 
 function change(run: Run, { volumeId }: ReleasePoint, fields: Partial<ReleasePoint>): void {
   run.change({ points: run.release.points.map((each) => (each.volumeId === volumeId ? { ...each, ...fields } : each)) })
+}
+
+/** Says at a database's first deployment how to get a point for every minute. After a mistake, it would be too late. */
+export function advisePeriodicPoints(run: Run): void {
+  const { view, content } = run
+  const volumes = content.services
+    .filter(({ name }) => run.changeOf(name) !== undefined && run.creates(name))
+    .filter((entry) => isDatabase(view, entry) && !hasPeers(view, entry))
+    .flatMap((entry) => listWrittenVolumes(view, entry))
+  const plain = volumes.find(({ origin, driver }) => origin?.periodic === true && driver?.name !== REPLICATED)
+  if (plain === undefined) return
+  const command = `essaim volume update --driver ${REPLICATED} --opt copies=1 ${plain.name}`
+  run.note(`to be able to undo a DELETE, "${command}" keeps the data of every minute, at about half the speed of writes`)
 }
 
 /** Returns the data that the volume's operation is about to replace, as a point to which a rollback can return. */
