@@ -5,7 +5,8 @@
  *
  * pgbench's scale of 65 gives tables of 1 GB. Each release runs a migration that does nothing, while a client makes 20
  * transactions a second; the benchmark fails if one of them does. The peer has the label `essaim.restore-points=off`. A
- * restore lasts from the start of the command until the server answers again.
+ * restore lasts from the start of the command until the server answers again. pgbench runs for `--seconds` with points,
+ * and for half of that time without them, both before and afterwards. Use whole minutes.
  */
 import assert from 'node:assert/strict'
 import { parseArgs } from 'node:util'
@@ -13,13 +14,13 @@ import { loadImages } from '../apps/images.ts'
 import { eventually, TestCluster } from '../kit/cluster.ts'
 import { Shell } from '../kit/shell.ts'
 import { essaim, runningTask } from '../kit/volumes.ts'
-import { median, print, ratioOf, row, type Row } from './kit/rows.ts'
+import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values } = parseArgs({
   options: {
     json: { type: 'boolean' },
     scale: { type: 'string', default: '65' },
-    seconds: { type: 'string', default: '120' },
+    seconds: { type: 'string', default: '60' },
     rounds: { type: 'string', default: '3' },
   },
 })
@@ -35,7 +36,7 @@ await Promise.all([cluster.formSwarm(['m1']), loadImages([host], 'postgres')])
 using shell = new Shell(host)
 let version = 0
 
-async function deploy(driver: Driver, points: Points): Promise<void> {
+async function deploy(driver: Driver, points: Points): Promise<string> {
   version += 1
   const image = 'postgres:15'
   const services = {
@@ -45,16 +46,17 @@ async function deploy(driver: Driver, points: Points): Promise<void> {
       volumes: ['db:/var/lib/postgresql/data'],
       deploy: { labels: { 'essaim.restore-points': points } },
     },
-    migrate: { image, command: 'true', restart: 'no' },
+    migrate: { image, command: `true ${version}`, restart: 'no' },
     web: {
       image,
       command: `sleep ${version}d`,
       stop_signal: 'SIGKILL',
+      deploy: { update_config: { monitor: '1ms' } },
       depends_on: { migrate: { condition: 'service_completed_successfully' } },
     },
   }
   shell.write('compose.yaml', JSON.stringify({ services, volumes: { db: VOLUMES[driver] } }))
-  await essaim(host, 'stack', 'deploy', '--compose-file', `${shell.folder}/compose.yaml`, driver)
+  return await essaim(host, 'stack', 'deploy', '--compose-file', `${shell.folder}/compose.yaml`, driver)
 }
 
 /** Runs a script beside the server, and returns its output. */
@@ -72,24 +74,15 @@ async function measureSeconds(work: () => Promise<unknown>): Promise<number> {
   return (performance.now() - startMs) / 1_000
 }
 
-/** Measures with and without points in turn. A deployment sets the label first. */
-async function alternate(
-  driver: Driver,
-  measure: (points: Points) => Promise<number>,
-): Promise<Record<Points, number[]>> {
-  const results: Record<Points, number[]> = { required: [], off: [] }
-  for (let round = 0; round < Number(values.rounds); round += 1)
-    for (const points of ['off', 'required'] as const) {
-      await deploy(driver, points)
-      results[points].push(await measure(points))
-    }
-  return results
-}
-
 /** The client ends with the server, at the restore. */
 async function measureRelease(driver: Driver): Promise<Row> {
   await inServer(driver, 'pgbench --rate=20 --time=99999 > /tmp/client.log 2>&1 &')
-  const { required, off } = await alternate(driver, (points) => measureSeconds(() => deploy(driver, points)))
+  const off: number[] = []
+  const required: number[] = []
+  for (let round = 0; round < Number(values.rounds); round += 1) {
+    off.push(await measureSeconds(() => deploy(driver, 'off')))
+    required.push(await measureSeconds(async () => assert.match(await deploy(driver, 'required'), /\+ restore point/)))
+  }
   assert.doesNotMatch(await inServer(driver, 'cat /tmp/client.log'), /error|abort/)
   return row(`a release with a restore point, against one without (${driver})`, median(required), 's', median(off))
 }
@@ -102,18 +95,21 @@ async function measureRestore(driver: Driver): Promise<Row> {
   return row(`a restore from a point (${driver})`, seconds, 's')
 }
 
+async function measureThroughput(points: Points, seconds: number): Promise<number> {
+  await deploy('replicated', points)
+  const output = await inServer('replicated', `pgbench --client=4 --time=${Math.ceil(seconds)}`)
+  return Number(/^tps = ([\d.]+)/m.exec(output)?.[1])
+}
+
 async function measurePgbench(): Promise<Row> {
-  const { required, off } = await alternate('replicated', async () => {
-    const output = await inServer('replicated', `pgbench --client=4 --time=${values.seconds}`)
-    return Number(/^tps = ([\d.]+)/m.exec(output)?.[1])
-  })
-  return row(
-    'pgbench with a point every minute, against none',
-    median(required),
-    'tps',
-    median(off),
-    ratioOf(required, off),
-  )
+  const seconds = Number(values.seconds)
+  // The restore has left the caches empty.
+  await measureThroughput('off', seconds / 4)
+  const before = await measureThroughput('off', seconds / 2)
+  const withPoints = await measureThroughput('required', seconds)
+  const afterwards = await measureThroughput('off', seconds / 2)
+  const without = (before + afterwards) / 2
+  return row('pgbench with a point every minute, against none', withPoints, 'tps', without, withPoints / without)
 }
 
 const rows: Row[] = []
