@@ -44,7 +44,7 @@ scenario('--upgrade-database brings rows, roles, passwords, databases, extension
   const found = await stack.database.query(String.raw`
     \connect postgres
     show lock_timeout; show work_mem;
-    \connect "host=shop dbname='old books' user=anna password=hers"
+    \connect "host=shop_db dbname='old books' user=anna password=hers"
     select title, nextval('books_id_seq') from books where title = 'ÉMILE';`)
   assert.equal(found, '9s\n7MB\nÉmile 2')
   const [kept = assert.fail(output)] = /shop_data\.before-upgrade-\w+/.exec(output) ?? []

@@ -43,8 +43,8 @@ export function toCompose(stack: string, file: GuardedFile): string {
       POSTGRES_INITDB_ARGS: '--no-sync',
       PGDATA: file.pgdata,
     },
-    healthcheck: { test: 'pg_isready -h 127.0.0.1 -U postgres', interval: '1s', start_period: '5m' },
-    networks: { back: { aliases: [stack] } },
+    healthcheck: { test: 'pg_isready -h 127.0.0.1 -U postgres', interval: '10s', start_period: '5m', start_interval: '1s' },
+    networks: ['back'],
     volumes: [`${source}:${target}`],
     stop_grace_period: '1m',
     deploy: { ...deploy, labels },
@@ -59,7 +59,7 @@ export function toCompose(stack: string, file: GuardedFile): string {
   }
   return JSON.stringify({
     services: { db, ...(uploads && { web }) },
-    networks: { back: { external: true, name: `${stack}-net` } },
+    networks: { back: { external: true, name: `${stack}_db-net` } },
     volumes: {
       data: { driver, ...(driver === 'replicated' && { driver_opts: { copies: '1' } }) },
       other: {},
@@ -90,9 +90,9 @@ export class GuardedStack {
 
   /** Deploys the stack, and starts the client. */
   async start(deploy: () => Promise<unknown> = () => this.change({})): Promise<this> {
-    await this.#manager.docker('network', 'create', '--driver', 'overlay', '--attachable', `${this.name}-net`)
+    await this.#manager.docker('network', 'create', '--driver', 'overlay', '--attachable', `${this.name}_db-net`)
     await deploy()
-    const options = { engine: 'postgres', name: this.name } as const
+    const options = { engine: 'postgres', name: `${this.name}_db` } as const
     this.#database = await Database.adopt(this.#cluster, this.#manager, options, () => this.findContainer('db'))
     await this.database.startWriter()
     return this
@@ -100,8 +100,9 @@ export class GuardedStack {
 
   async findContainer(service: 'db' | 'web'): Promise<{ readonly host: TestHost; readonly container: string }> {
     const host = this.#cluster.host(this.file.node)
-    const filter = `label=com.docker.swarm.service.name=${this.name}_${service}`
-    return { host, container: await host.docker('ps', '--quiet', '--filter', filter) }
+    const filters = JSON.stringify({ label: [`com.docker.swarm.service.name=${this.name}_${service}`] })
+    const containers = (await host.api('GET', `/containers/json?filters=${filters}`)).body as { Id: string }[]
+    return { host, container: containers.map(({ Id }) => Id).join('\n') }
   }
 
   /** Deploys the file with an edit, which the next deployment does not have. */
@@ -152,7 +153,7 @@ export class GuardedStack {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.database.stopWriter()
+    await this.#database?.stopWriter()
     await this.remove()
   }
 }

@@ -27,7 +27,8 @@ export interface ShopEdit {
 
 const PATIENCE_MS = 120_000
 const WRITE_PERIOD_MS = 500
-const SCRIPT = '#!/bin/sh -e\nexport PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin\necho\n'
+const REQUEST_TIMEOUT_MS = 4_000
+const SCRIPT = '#!/bin/sh -e\nexport PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin\nprintf "\\r\\n"\n'
 
 const APPLICATION = {
   'app/Dockerfile': 'FROM postgres:15\nCOPY --from=base:1 /bin/busybox /busybox\nCOPY --chmod=755 . /www/cgi-bin/',
@@ -42,11 +43,11 @@ echo end`,
 
 function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databaseVersion: number): string {
   const { databaseVolume = 'db', uploadsVolume = 'uploads' } = edit
-  const deploy = { update_config: { monitor: '1ms' }, restart_policy: { delay: '1s' } }
+  const deploy = { update_config: { monitor: '1ms' }, rollback_config: { monitor: '1ms' }, restart_policy: { delay: '1s' } }
   const web = {
     build: 'app',
     entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
-    environment: { PGHOST: 'db', PGUSER: 'postgres', PGPASSWORD: 'secret', PGCONNECT_TIMEOUT: 3 },
+    environment: { PGHOST: 'db', PGUSER: 'postgres', PGCONNECT_TIMEOUT: 3 },
     volumes: [`${uploadsVolume}:/uploads`],
     stop_signal: 'SIGKILL',
   }
@@ -65,7 +66,8 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
     },
     db: {
       ...(buildsDatabase ? { build: 'db' } : { image: `postgres:15.${databaseVersion}` }),
-      environment: { POSTGRES_PASSWORD: 'secret' },
+      // Both settings save processor time: no password to hash for each row, and less to copy for each point.
+      environment: { POSTGRES_HOST_AUTH_METHOD: 'trust', POSTGRES_INITDB_ARGS: '--wal-segsize=1' },
       volumes: [`${databaseVolume}:/var/lib/postgresql/data`],
       healthcheck: { test: 'pg_isready -h 127.0.0.1', interval: '10s', start_period: '2m', start_interval: '1s' },
       deploy,
@@ -126,23 +128,50 @@ export class MistakesScene implements AsyncDisposable {
 
   /** Deploys new code, from the folder or as a commit. */
   deploy(edit: ShopEdit = {}, flags = ''): Promise<string> {
+    const files = this.#makeNextVersion(edit)
+    if (this.kind.followsGit) this.git.commit('shop', files)
+    else for (const [path, text] of Object.entries(files)) this.git.users.write(path, text)
+    const source = this.kind.followsGit ? `${this.git.flags('shop')} --git-admin` : ''
+    return this.run(`essaim stack deploy ${source} ${flags} shop`)
+  }
+
+  /** As `deploy`, but the cluster finds a commit by itself. */
+  async ship(): Promise<void> {
+    if (!this.kind.followsGit) {
+ await this.deploy()
+ return
+ }
+    const branch = await this.git.push('shop', this.#makeNextVersion({}))
+    assert.equal(branch.State, 'complete', branch.Error)
+  }
+
+  /** Waits until the update of a service has this state. */
+  async untilUpdate(service: string, state: 'paused' | 'completed' | 'rollback_completed'): Promise<void> {
+    await eventually(`the update of ${service} to be ${state}`, async () => {
+      const { body } = await this.git.host.api('GET', `/services/${service}`)
+      return (body as { UpdateStatus?: { State: string } }).UpdateStatus?.State === state
+    })
+  }
+
+  /** Waits until no running container of the host has the volume. */
+  async untilUnused(host: TestHost, volume: string): Promise<void> {
+    const path = `/containers/json?filters=${JSON.stringify({ volume: [volume] })}`
+    await eventually(`${volume} to be unused`, async () => ((await host.api('GET', path)).body as unknown[]).length === 0)
+  }
+
+  #makeNextVersion(edit: ShopEdit): Readonly<Record<string, string>> {
     this.#deployments += 1
     const migration = [
       'until psql -qc "create table if not exists items (n int)"; do sleep 1; done',
       edit.migration ?? '',
       `# ${this.#deployments}`,
     ]
-    const files = {
+    return {
       ...APPLICATION,
       'app/migrate': SCRIPT + migration.join('\n'),
       'db/Dockerfile': this.#databaseDockerfile,
       'compose.yaml': toCompose(this.kind, edit, this.#databaseVersion),
     }
-    if (this.kind.followsGit) this.git.commit('shop', files)
-    else for (const [path, text] of Object.entries(files)) this.git.users.write(path, text)
-    return this.run(
-      `essaim stack deploy ${this.kind.followsGit ? `${this.git.flags('shop')} --git-admin` : ''} ${flags} shop`,
-    )
   }
 
   /** Returns the newest release, when it has ended. */
@@ -155,8 +184,10 @@ export class MistakesScene implements AsyncDisposable {
     return eventually('the release to end', attempt, PATIENCE_MS)
   }
 
-  #call(path: string): Promise<string> {
-    return this.git.cluster.curl(`http://${this.git.host.address}:8080/cgi-bin/${path}`, '--max-time', '10')
+  async #call(path: string): Promise<string> {
+    const port = await this.git.users.port(this.git.host, 8080)
+    const response = await fetch(`http://127.0.0.1:${port}/cgi-bin/${path}`, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
+    return await response.text()
   }
 
   async #write(): Promise<boolean> {
@@ -219,7 +250,10 @@ export class MistakesScene implements AsyncDisposable {
     await removeLeftovers(host.host.cgroup.slice(1))
     await disk.unmounted()
     await this.git.cluster.startAgain(host, () => disk.mount(host.host))
-    const isReady = async () => (await this.run("docker node ls --format '{{.Status}}'")) === 'Ready\nReady'
+    const isReady = async (): Promise<boolean> => {
+      const nodes = (await this.git.host.api('GET', '/nodes')).body as { Status: { State: string } }[]
+      return nodes.every(({ Status }) => Status.State === 'ready')
+    }
     await eventually('both nodes to be ready', isReady, PATIENCE_MS)
   }
 

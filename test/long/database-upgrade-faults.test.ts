@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { after, before } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
-import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { eventually, TestCluster } from '../kit/cluster.ts'
 import { GuardedStack, loadBothVersions, NEXT_VERSION } from '../kit/guarded-stack.ts'
 import { createScenario } from '../kit/replicated.ts'
 
-const LIMIT_MS = 240_000
+const POLL_MS = 100
 let cluster: TestCluster
 let stacks = 0
 const scenario = createScenario(() => cluster)
@@ -18,8 +18,11 @@ before(async () => {
 })
 after(() => cluster[Symbol.asyncDispose]())
 
-const readRelease = async (stack: string) =>
-  (await cluster.host('m1').api('GET', `/stacks/${stack}/releases/2`)).body as Release
+const readRelease = (stack: string): Promise<Release> =>
+  eventually('the leader to answer', async () => {
+    const { status, body } = await cluster.host('m1').api('GET', `/stacks/${stack}/releases/2`)
+    return status === 200 && (body as Release)
+  })
 
 /** Returns the commands of the running containers that are no tasks. */
 async function listTemporary(): Promise<readonly string[]> {
@@ -30,45 +33,60 @@ async function listTemporary(): Promise<readonly string[]> {
   return containers.filter(({ Labels }) => !('com.docker.swarm.task.id' in Labels)).map(({ Command }) => Command)
 }
 
-/** Each matches the release's progress and the temporary containers. A step of a few milliseconds counts as the next. */
+/** Each matches the release's progress and the temporary containers. The stop is short, so what follows it counts too. */
 const STEPS = {
   checks: /checking the versions/,
   stops: /stopping the database|the database is down/,
   'serves the old files': /postgres --single/,
   dumps: /pg_dumpall/,
-  'tries the new files': /docker-entrypoint.sh postgres|was upgraded/,
+  'tries the new files': /docker-entrypoint.sh postgres/,
   'has exchanged the files': /was upgraded/,
 }
 
-async function killDaemon(host: TestHost): Promise<void> {
-  await host.killDaemon('SIGKILL')
-  await host.startDaemon()
-}
-
 const FAULTS = {
-  "the node's daemon": () => killDaemon(cluster.host('w1')),
-  'the leader': () => killDaemon(cluster.host('m1')),
+  "the node's daemon": async () => {
+    await cluster.host('w1').killDaemon('SIGKILL')
+    await cluster.host('w1').startDaemon()
+  },
+  // Its daemon starts it again.
+  'the leader': async () => {
+    const pidFile = await cluster.host('m1').host.run(['cat', '/run/essaimd/manager.pid'])
+    process.kill((JSON.parse(pidFile) as { pid: number }).pid, 'SIGKILL')
+  },
   'the whole node': async () => {
     await cluster.host('w1').host.kill()
     await cluster.startAgain(cluster.host('w1'))
   },
 }
 
-for (const [victim, kill] of Object.entries(FAULTS))
-  for (const [step, sign] of Object.entries(STEPS))
-    scenario(`no row is lost if ${victim} is killed when an upgrade ${step}`, async () => {
-      await using stack = await new GuardedStack(cluster, `shop${(stacks += 1)}`, { node: 'w1' }).start()
-      await stack.change(NEXT_VERSION, '--upgrade-database', '--detach')
-      for (;;) {
-        const release = await readRelease(stack.name)
-        if (sign.test(JSON.stringify([release.Steps, release.Notes, await listTemporary()]))) break
-        assert.ok(isInProgress(release), `the step was not seen: ${JSON.stringify(release)}`)
-        await setTimeout(20)
-      }
+/** Kills at each of the steps that the upgrade reaches, and removes them from the map. Returns the ended release. */
+async function killAtSteps(stack: string, steps: Map<string, RegExp>, kill: () => Promise<void>): Promise<Release> {
+  for (;;) {
+    const release = await readRelease(stack)
+    const state = JSON.stringify([release.Steps, release.Notes, await listTemporary()])
+    const step = steps.keys().find((name) => steps.get(name)?.test(state))
+    if (step !== undefined) {
+      console.log(`killing when the upgrade ${step}`)
+      steps.delete(step)
       await kill()
-      await eventually('the release to end', async () => (await readRelease(stack.name)).EndedAt, LIMIT_MS)
-      const { State, Error = '', Notes } = await readRelease(stack.name)
-      console.log(`${victim}, ${step}: ${State} ${Error}`)
+    } else if (!isInProgress(release)) return release
+    await setTimeout(POLL_MS)
+  }
+}
+
+for (const [victim, kill] of Object.entries(FAULTS))
+  scenario(`no row is lost if ${victim} is killed at each step of an upgrade`, async () => {
+    const steps = new Map(Object.entries(STEPS))
+    // An upgrade may fail, or pass a step while the victim starts. The next one gets the remaining kills.
+    while (steps.size > 0) {
+      const stepCount = steps.size
+      stacks += 1
+      await using stack = await new GuardedStack(cluster, `shop${stacks}`, { node: 'w1' }).start()
+      await stack.change(NEXT_VERSION, '--upgrade-database', '--detach')
+      const { State, Error = '', Notes } = await killAtSteps(stack.name, steps, kill)
+      console.log(`${State} ${Error}`)
       assert.equal(await stack.check(), Notes.join().includes('was upgraded') ? '17' : '15')
       await eventually('the temporary containers to go', async () => (await listTemporary()).length === 0)
-    })
+      assert.ok(steps.size < stepCount, `these steps were not seen: ${[...steps.keys()].join(', ')}`)
+    }
+  })

@@ -54,13 +54,14 @@ scenario('a built database in a subfolder of a replicated volume is upgraded, an
   assert.match(await stack.refuse({ image: 'postgres:15' }), /PostgreSQL 15 cannot open the files of version 17/)
 })
 
-scenario('a rollback with data returns to the old version and its files, and a second one to the new', async () => {
+scenario('only a rollback with data returns to the old version and its files, and a second one to the new', async () => {
   await using stack = await start('undone', { driver: 'replicated' })
   await stack.change(NEXT_VERSION, UPGRADE)
   assert.equal(await stack.check(), '17')
-  for (const version of [/^15/, /^17/]) {
+  assert.match(await scene.run('essaim stack rollback --dry-run undone 2>&1'), /the database undone_db stays as it is/)
+  for (const version of [/^t PostgreSQL 15/, /^t PostgreSQL 17/]) {
     await scene.run('essaim stack rollback --data undone')
-    assert.match(await stack.database.query('show server_version'), version)
+    assert.match(await stack.database.query('select count(*) > 0, version() from ledger'), version)
     await stack.database.moreRows()
   }
 })
@@ -71,7 +72,7 @@ scenario("a bot's commit is refused, its revert needs no consent, and --redeploy
   scene.commit('bot', files('postgres:15'))
   await stack.start(() =>
     scene.run(
-      `essaim stack grant bot --image postgres --network bot-net; essaim stack deploy ${scene.flags('bot')} bot`,
+      `essaim stack grant bot --image postgres --network bot_db-net; essaim stack deploy ${scene.flags('bot')} bot`,
     ),
   )
   const { container } = await stack.findContainer('db')
@@ -94,14 +95,6 @@ scenario("after docker's client has set a new major version, a rollback returns 
   await scene.run('essaim stack rollback plain 1')
   assert.match(await scene.run('docker service ls --filter name=plain_db'), /postgres:15/)
   assert.equal((await stack.findContainer('db')).container, container)
-})
-
-scenario('a plain rollback leaves an upgraded database, and rollback --data returns to the old version', async () => {
-  await using stack = await start('undo')
-  await stack.change(NEXT_VERSION, UPGRADE)
-  assert.match(await scene.run('essaim stack rollback --dry-run undo 2>&1'), /the database undo_db stays as it is/)
-  await scene.run('essaim stack rollback --data undo')
-  assert.match(await stack.database.query('select count(*) > 0, version() from ledger'), /^t PostgreSQL 15/)
 })
 
 scenario('a failed image goes back if it has left the files unchanged, and stays otherwise', async () => {

@@ -1,0 +1,194 @@
+/**
+ * Mixes edits, releases, commits, rollbacks, removals, restores, drains and power cuts on a real PostgreSQL and its uploads.
+ * After each step, the shop serves every row and file that it has acknowledged. A step that gives data up brings it back
+ * with the command that Essaim has named.
+ *
+ * Eight seeds in a row cover git and folders, built and loaded databases, and both drivers.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import fc from 'fast-check'
+import { eventually } from './cluster.ts'
+import { MistakesScene, type ShopEdit } from './mistakes-scene.ts'
+
+const DESTROY = 'psql -c "delete from items"; rm -f /uploads/*; sync -f /uploads'
+
+interface Choices {
+  readonly client: 'docker' | 'essaim'
+  readonly volume: 'shop_db' | 'shop_uploads'
+  /** What happens to that volume's node between a mistake and its cure. */
+  readonly trouble: 'none' | 'drain' | 'power cut'
+  readonly delayMs: number
+}
+
+const find = (output: string, pattern: RegExp): string =>
+  pattern.exec(output)?.[0] ?? assert.fail(`no ${String(pattern)} in:\n${output}`)
+
+/** Returns the error of a command that must fail. */
+const refusalOf = (command: Promise<string>): Promise<string> => command.then((output) => assert.fail(output), String)
+
+async function disturb(scene: MistakesScene, { volume, trouble }: Pick<Choices, 'volume' | 'trouble'>): Promise<void> {
+  if (trouble === 'drain') await scene.drain(await scene.findOwner(volume))
+  if (trouble === 'power cut') await scene.cutPower(await scene.findOwner(volume))
+}
+
+/** Destroys all data in a migration, and returns the command that Essaim offers. */
+async function destroyData(scene: MistakesScene, fails: boolean): Promise<string> {
+  if (!fails) await scene.deploy({ migration: DESTROY })
+  const output = await (fails
+    ? refusalOf(scene.deploy({ migration: `${DESTROY}; false` }))
+    : scene.run('essaim stack rollback shop'))
+  assert.notDeepEqual(await scene.listMissing(), [])
+  return find(output, /essaim stack rollback --data shop \d+/)
+}
+
+const toRenamed = (volume: Choices['volume']): ShopEdit =>
+  volume === 'shop_db' ? { databaseVolume: 'db2' } : { uploadsVolume: 'uploads2' }
+
+const SERVICES = { shop_db: 'shop_db', shop_uploads: 'shop_web' }
+
+const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) => Promise<unknown>>> = {
+  release: (scene) => scene.underWrites(() => scene.ship()),
+
+  'new database image': async (scene) => {
+    await scene.renewDatabase()
+    await scene.underWrites(() => scene.ship())
+  },
+
+  'release and rollback': (scene) =>
+    scene.underWrites(async () => {
+      await scene.deploy()
+      await scene.run('essaim stack rollback shop')
+    }),
+
+  'update and rollback of a service': (scene, { client, volume, delayMs }) =>
+    scene.underWrites(async () => {
+      const service = SERVICES[volume]
+      await scene.run(`${client} service update --detach --env-add EDIT=${delayMs} ${service}`)
+      await scene.untilUpdate(service, 'completed')
+      await scene.run(`${client} service rollback --detach ${service}`)
+      await scene.untilUpdate(service, 'rollback_completed')
+    }),
+
+  'power cut': (scene, { volume }) => scene.underWrites(() => disturb(scene, { volume, trouble: 'power cut' })),
+
+  drain: (scene, { volume }) => scene.underWrites(() => disturb(scene, { volume, trouble: 'drain' })),
+
+  'power cut during a release': (scene, { volume, delayMs }) =>
+    scene.underWrites(async () => {
+      const deploying = scene.deploy().catch(() => undefined)
+      await delay(delayMs)
+      await disturb(scene, { volume, trouble: 'power cut' })
+      await deploying
+      await scene.lastRelease()
+    }),
+
+  'destructive migration': async (scene, choices) => {
+    const cure = await destroyData(scene, choices.delayMs % 2 === 0)
+    await disturb(scene, choices)
+    await scene.run(cure)
+  },
+
+  'power cut during a rollback with data': async (scene, { volume, delayMs }) => {
+    const cure = await destroyData(scene, true)
+    await scene.run(`${cure} --detach`)
+    await delay(delayMs)
+    await disturb(scene, { volume, trouble: 'power cut' })
+    if ((await scene.lastRelease()).State !== 'complete') await scene.run(cure)
+  },
+
+  'needless restore': async (scene, choices) => {
+    await scene.deploy()
+    await scene.check()
+    const output = await scene.run(`essaim volume restore ${choices.volume}`)
+    await disturb(scene, choices)
+    await scene.run(find(output, /essaim volume restore --point .*/))
+  },
+
+  'renamed volume': async (scene, { volume }) => {
+    await scene.underWrites(async () => find(await refusalOf(scene.deploy(toRenamed(volume))), /other-data:shop_/))
+  },
+
+  'renamed volume with consent': async (scene, { volume }) => {
+    const consent = [SERVICES[volume], 'shop_migrate'].map((service) => `--confirm other-data:${service}`)
+    const output = await scene.deploy(toRenamed(volume), consent.join(' '))
+    assert.notDeepEqual(await scene.listMissing(), [])
+    await scene.run(find(output, /essaim stack rollback [^"]+/))
+  },
+
+  'removal of a volume at 0 replicas': async (scene, { client, volume }) => {
+    const owner = await scene.findOwner(volume)
+    await scene.run(`${client} service scale --detach ${SERVICES[volume]}=0`)
+    await scene.untilUnused(owner, volume)
+    const removal = client === 'docker' ? owner.docker('volume', 'rm', '--force', volume) : scene.run(`essaim volume rm ${volume}`)
+    find(await refusalOf(removal), /in use/)
+    await owner.docker('volume', 'prune', '--force', '--filter', 'all=true')
+    await scene.run(`${client} service scale --detach ${SERVICES[volume]}=1`)
+  },
+
+  'other folder for the database': (scene, { client }) =>
+    scene.underWrites(async () => {
+      await scene.run(`${client} service update --detach --env-add PGDATA=/var/lib/postgresql/data/new shop_db`)
+      await scene.untilUpdate('shop_db', 'paused')
+      await scene.check()
+      await scene.run(`${client} service rollback --detach shop_db`)
+      await scene.untilUpdate('shop_db', 'rollback_completed')
+    }),
+
+  'removed stack and volume': async (scene, { client, volume, trouble }) => {
+    const owner = await scene.findOwner(volume)
+    await scene.run(`${client} stack rm shop`)
+    await scene.untilUnused(owner, volume)
+    await eventually('the removal', () =>
+      client === 'docker'
+        ? owner.docker('volume', 'rm', volume)
+        : scene.run(`essaim volume rm ${volume}@${owner.name}`),
+    )
+    await eventually('the removed volume to be listed', () => scene.run(`essaim volume history | grep -w ${volume}`))
+    if (trouble === 'power cut') await scene.cutPower(owner)
+    await scene.run(`essaim volume restore ${volume}`)
+    await scene.deploy()
+  },
+}
+
+const CHOICES = fc.record({
+  client: fc.constantFrom('docker', 'essaim'),
+  volume: fc.constantFrom('shop_db', 'shop_uploads'),
+  trouble: fc.constantFrom('none', 'drain', 'power cut'),
+  delayMs: fc.nat(5_000),
+})
+
+/** Every kind of step comes once, in a random order, before any comes again. */
+function generateSteps(seed: number, count: number): readonly (Choices & { readonly name: string })[] {
+  const options = { numRuns: count, seed, unbiased: true }
+  const kinds = Object.keys(STEPS)
+  const names = fc.sample(fc.shuffledSubarray(kinds, { minLength: kinds.length }), options).flat()
+  return fc.sample(CHOICES, options).map((choices, index) => ({ name: names[index]!, ...choices }))
+}
+
+async function printState(scene: MistakesScene): Promise<void> {
+  for (const command of ['stack history shop', 'stack ps --no-trunc shop', 'volume ls --all-nodes'])
+    console.log(await scene.run(`essaim ${command} || true`))
+  for (const host of scene.git.cluster.hosts) console.log(`--- ${host.name}\n${host.log().slice(-3_000)}`)
+}
+
+export function testMistakes({ seed, stepCount }: { readonly seed: number; readonly stepCount: number }): void {
+  test(`no acknowledged row or file is lost in ${stepCount} generated steps of seed ${seed}`, async () => {
+    const driver = seed & 4 ? 'replicated' : 'local'
+    await using scene = await MistakesScene.start({ followsGit: (seed & 1) > 0, buildsDatabase: (seed & 2) > 0, driver })
+    try {
+      await scene.renewDatabase()
+      await scene.deploy()
+      await scene.check()
+      for (const step of generateSteps(seed, stepCount)) {
+        console.log(JSON.stringify(step))
+        await STEPS[step.name]!(scene, step)
+        await scene.check()
+      }
+    } catch (error) {
+      await printState(scene)
+      throw error
+    }
+  })
+}
