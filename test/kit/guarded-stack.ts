@@ -43,7 +43,12 @@ export function toCompose(stack: string, file: GuardedFile): string {
       POSTGRES_INITDB_ARGS: '--no-sync',
       PGDATA: file.pgdata,
     },
-    healthcheck: { test: 'pg_isready -h 127.0.0.1 -U postgres', interval: '10s', start_period: '5m', start_interval: '1s' },
+    healthcheck: {
+      test: 'pg_isready -h 127.0.0.1 -U postgres',
+      interval: '10s',
+      start_period: '5m',
+      start_interval: '1s',
+    },
     networks: ['back'],
     volumes: [`${source}:${target}`],
     stop_grace_period: '1m',

@@ -43,7 +43,11 @@ echo end`,
 
 function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databaseVersion: number): string {
   const { databaseVolume = 'db', uploadsVolume = 'uploads' } = edit
-  const deploy = { update_config: { monitor: '1ms' }, rollback_config: { monitor: '1ms' }, restart_policy: { delay: '1s' } }
+  const deploy = {
+    update_config: { monitor: '1ms' },
+    rollback_config: { monitor: '1ms' },
+    restart_policy: { delay: '1s' },
+  }
   const web = {
     build: 'app',
     entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
@@ -138,9 +142,9 @@ export class MistakesScene implements AsyncDisposable {
   /** As `deploy`, but the cluster finds a commit by itself. */
   async ship(): Promise<void> {
     if (!this.kind.followsGit) {
- await this.deploy()
- return
- }
+      await this.deploy()
+      return
+    }
     const branch = await this.git.push('shop', this.#makeNextVersion({}))
     assert.equal(branch.State, 'complete', branch.Error)
   }
@@ -156,7 +160,10 @@ export class MistakesScene implements AsyncDisposable {
   /** Waits until no running container of the host has the volume. */
   async untilUnused(host: TestHost, volume: string): Promise<void> {
     const path = `/containers/json?filters=${JSON.stringify({ volume: [volume] })}`
-    await eventually(`${volume} to be unused`, async () => ((await host.api('GET', path)).body as unknown[]).length === 0)
+    await eventually(
+      `${volume} to be unused`,
+      async () => ((await host.api('GET', path)).body as unknown[]).length === 0,
+    )
   }
 
   #makeNextVersion(edit: ShopEdit): Readonly<Record<string, string>> {
@@ -186,7 +193,9 @@ export class MistakesScene implements AsyncDisposable {
 
   async #call(path: string): Promise<string> {
     const port = await this.git.users.port(this.git.host, 8080)
-    const response = await fetch(`http://127.0.0.1:${port}/cgi-bin/${path}`, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
+    const response = await fetch(`http://127.0.0.1:${port}/cgi-bin/${path}`, {
+      signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+    })
     return await response.text()
   }
 

@@ -121,7 +121,8 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
     const owner = await scene.findOwner(volume)
     await scene.run(`${client} service scale --detach ${SERVICES[volume]}=0`)
     await scene.untilUnused(owner, volume)
-    const removal = client === 'docker' ? owner.docker('volume', 'rm', '--force', volume) : scene.run(`essaim volume rm ${volume}`)
+    const removal =
+      client === 'docker' ? owner.docker('volume', 'rm', '--force', volume) : scene.run(`essaim volume rm ${volume}`)
     find(await refusalOf(removal), /in use/)
     await owner.docker('volume', 'prune', '--force', '--filter', 'all=true')
     await scene.run(`${client} service scale --detach ${SERVICES[volume]}=1`)
@@ -176,7 +177,11 @@ async function printState(scene: MistakesScene): Promise<void> {
 export function testMistakes({ seed, stepCount }: { readonly seed: number; readonly stepCount: number }): void {
   test(`no acknowledged row or file is lost in ${stepCount} generated steps of seed ${seed}`, async () => {
     const driver = seed & 4 ? 'replicated' : 'local'
-    await using scene = await MistakesScene.start({ followsGit: (seed & 1) > 0, buildsDatabase: (seed & 2) > 0, driver })
+    await using scene = await MistakesScene.start({
+      followsGit: (seed & 1) > 0,
+      buildsDatabase: (seed & 2) > 0,
+      driver,
+    })
     try {
       await scene.renewDatabase()
       await scene.deploy()

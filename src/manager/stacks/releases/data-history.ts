@@ -1,11 +1,12 @@
 /** Reads from a stack's releases what they have done to its data, and which restore points lead back. Pure. */
 import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../../proto/gen/objects.ts'
-import type { Release, ReleasePoint } from '../../../../proto/gen/objects.ts'
+import type { Release, ReleasePoint, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReadView } from '../../store/index.ts'
 import { isLost } from '../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../volumes/index.ts'
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../volumes/index.ts'
-import { isChange, listReleases, releaseId } from './records.ts'
+import { contentOf, isChange, isSameVersion, listReleases, releaseId, specLeftBy } from './records.ts'
+import { runsOnce } from './specs.ts'
 
 /** Returns true once a rollback has put the older data in place. */
 export const hasExchangedData = ({ steps }: Release): boolean =>
@@ -30,8 +31,47 @@ export function findLastDeployment(view: ReadView, stack: string): Release | und
   return listReleases(view, stack).find((release) => {
     if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE)
       return release.steps.some(isChange)
-    return listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
+    return hasChangedData(view, release)
   })
+}
+
+/** Returns the complete release whose code ran after this one: itself, or the one to which it has gone back. */
+export function findCodeAfter(view: ReadView, release: Release): Release | undefined {
+  const left = listLeftSpecs(view, release)
+  const hasSameCode = (earlier: Release): boolean => {
+    const specs = listLeftSpecs(view, earlier)
+    return specs.length === left.length && specs.every((spec) => left.some((each) => isSameVersion(spec, each)))
+  }
+  if (release.state === ReleaseState.COMPLETE) return release
+  return listReleases(view, release.stack)
+    .filter(({ number, state }) => number < release.number && state === ReleaseState.COMPLETE)
+    .find(hasSameCode)
+}
+
+function listLeftSpecs(view: ReadView, release: Release): readonly ServiceSpec[] {
+  const specs = contentOf(view, release).services.flatMap((entry) => specLeftBy(release, entry) ?? [])
+  return specs.filter((spec) => !runsOnce(spec))
+}
+
+/**
+ * Returns the target of the `rollback --data` that undoes this release, and no earlier one. That may be a failed release:
+ * the stack may have run for weeks after its migration, and those rows must not go too.
+ */
+export function findStateBefore(view: ReadView, { stack, number }: Release): Release | undefined {
+  return listReleases(view, stack)
+    .filter((release) => release.number < number)
+    .filter((release) => release.state === ReleaseState.COMPLETE || hasChangedData(view, release))
+    .find((release) => findCodeAfter(view, release) !== undefined)
+}
+
+const hasChangedData = (view: ReadView, release: Release): boolean =>
+  listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
+
+/** Returns the target of the `rollback --data` that gives the code of `target` its newest data from before `undone`. */
+export function findStateFor(view: ReadView, target: Release, undone: Release): Release {
+  const state = findStateBefore(view, undone)
+  if (state !== undefined && findCodeAfter(view, state)?.number === target.number) return state
+  return undone.number > target.number ? target : findFirstDeployment(view, target)
 }
 
 /** Returns the releases after `target`, the oldest first. */
@@ -55,21 +95,23 @@ export function describeSchemaDifferences(view: ReadView, target: Release): read
     const written = volumes.filter((volume) => mayWriteTo(view, run, volume))
     return written.length === 0 || written.some(({ origin }) => origin === undefined || !isUndone(origin, run))
   }
-  const first = findFirstDeployment(view, target)
-  const later = listLaterReleases(view, first)
+  const later = listLaterReleases(view, findFirstDeployment(view, target))
   const left = later.flatMap((release) => listMigrationRuns(view, release)).filter(stays)
   const missing = volumes.flatMap((volume) => listMissingRuns(view, volume, target.number))
-  const hasPoints = later.some((release) => release.number === left[0]?.release && hasAllPoints(view, release))
+  const migrating = later.filter(({ number }) => left.some((run) => run.release === number))
+  // The code of `target` has run until the next complete release.
+  const next = migrating.find(({ number, state }) => number > target.number && state === ReleaseState.COMPLETE)
+  const undone = next ?? migrating.at(-1)
   return [
     ...left.map(describeLeftRun),
-    ...(hasPoints ? [adviseDataRollback(first)] : []),
+    ...(undone && hasAllPoints(view, undone) ? [adviseDataRollback(findStateFor(view, target, undone))] : []),
     ...new Set(
       missing.map((run) => `the restored data lacks the migration ${formatRun(run)}, which a rollback does not run`),
     ),
   ]
 }
 
-function describeLeftRun(run: MigrationRun): string {
+export function describeLeftRun(run: MigrationRun): string {
   if (run.completed) return `the migration ${formatRun(run)} stays in place`
   return `the migration ${formatRun(run)} has not completed, but may have written; that stays in place`
 }

@@ -11,7 +11,7 @@ import { shorten } from '../../history/changes.ts'
 import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../task-rules/task-life.ts'
 import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
-import { adviseDataRollback, hasAllPoints, hasExchangedData } from './data-history.ts'
+import { adviseDataRollback, findStateBefore, hasAllPoints, hasExchangedData } from './data-history.ts'
 import { resumeOne } from './data-steps.ts'
 import { formatImage, isOtherServer } from './databases.ts'
 import { isMissing } from './interference.ts'
@@ -19,7 +19,7 @@ import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { advisePeriodicPoints } from './point-steps.ts'
-import { hasEnded, isChange, isSameVersion, listReleases, listServices, newStep } from './records.ts'
+import { hasEnded, isChange, isSameVersion, listServices, newStep } from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
@@ -113,8 +113,8 @@ function noteFailedMigration(run: Run, { service, cause }: ReleaseVerdict): void
 
 function noteDataRollback(run: Run): void {
   const { view, release } = run
-  const running = listReleases(view, release.stack).find(({ state }) => state === ReleaseState.COMPLETE)
-  if (running !== undefined && hasAllPoints(view, release)) run.note(adviseDataRollback(running))
+  const before = findStateBefore(view, release)
+  if (before !== undefined && hasAllPoints(view, release)) run.note(adviseDataRollback(before))
 }
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0

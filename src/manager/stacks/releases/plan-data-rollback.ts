@@ -17,12 +17,13 @@ import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { startRestore } from '../../backup/restores.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listMigrationRuns } from '../../volumes/index.ts'
-import { findLastDeployment, listChangedData, listLaterReleases } from './data-history.ts'
+import { describeLeftRun, findCodeAfter, findLastDeployment, findStateBefore, findStateFor } from './data-history.ts'
+import { listChangedData, listLaterReleases } from './data-history.ts'
 import { isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { findLiveTask } from './observe.ts'
 import { after, sortByNeeds } from './order.ts'
-import { contentOf, findService, isChange, listReleases, listServices, newStep, specLeftBy } from './records.ts'
+import { contentOf, findService, isChange, listServices, newStep, releaseId, specLeftBy } from './records.ts'
 import { runsOnce } from './specs.ts'
 import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } from './stack-data.ts'
 import { listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
@@ -35,29 +36,34 @@ const refuse = (stack: string, why: string): Error =>
 
 /** Returns the number of the release that ran before the last deployment. @throws failed-precondition `no-data-rollback` */
 export function findDataTarget({ view, stack }: Writer): number {
-  const undone = findLastDeployment(view, stack)?.number ?? 0
-  // After a plain rollback, the data follows the code.
-  const current = listReleases(view, stack).find(
-    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
-  )
-  if (current && current.number > undone && current.rollbackTo > 0 && current.rollbackTo < undone)
-    return current.rollbackTo
-  const target = listReleases(view, stack).find(
-    ({ number, state }) => number < undone && state === ReleaseState.COMPLETE,
-  )
+  const undone = findLastDeployment(view, stack)
+  const target = undone && (findAfterPlainRollback(view, undone) ?? findStateBefore(view, undone))
   if (target !== undefined) return target.number
   throw refuse(stack, `it has no complete release before its last "essaim stack deploy"; ${OTHER_SOURCES}`)
 }
 
+/** After a plain rollback, the data follows the code. */
+function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 'number'> | undefined {
+  const current = listLaterReleases(view, undone).findLast(
+    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
+  )
+  const number = current?.rollbackTo ?? 0
+  if (number === 0 || number >= undone.number) return undefined
+  const code = view.get('release', releaseId(undone.stack, number))
+  return code ? findStateFor(view, code, undone) : { number }
+}
+
 /**
- * Chooses the points that have the data as the code of `target` has left it, and adds them to the draft.
+ * Chooses the points that have the data as it was until the release after `target`, and adds them to the draft. Returns
+ * the release whose code ran on that data.
  *
  * @throws failed-precondition `no-data-rollback`; the errors of a restore
  */
-export function planDataRollback(draft: Draft, target: Release): void {
+export function planDataRollback(draft: Draft, target: Release): Release {
   const { view } = draft.writer
   requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can go back with a release')
-  const points = choosePoints(view, target)
+  const code = findCodeAfter(view, target) ?? target
+  const points = choosePoints(view, target, code)
   draft.restored.push(...points)
   const { volumes } = restorePoints(draft.writer, points, { dryRun: true })
   for (const { name, timeMs } of volumes) {
@@ -69,10 +75,20 @@ export function planDataRollback(draft: Draft, target: Release): void {
     const names = [...others.map(({ name }) => name), ...listUnmanagedData(entry.spec).map(({ source }) => source)]
     draft.warnings.push(...names.map((name) => `the data in ${name} stays as it is now`))
   }
+  draft.notes.push(...describeEarlierAttempts(view, target, code))
+  return code
+}
+
+/** A migration that has failed twice may have done its damage in the first attempt. */
+function describeEarlierAttempts(view: ReadView, target: Release, code: Release): readonly string[] {
+  const failed = listLaterReleases(view, code).filter(({ number }) => number <= target.number)
+  const runs = failed.flatMap((release) => listMigrationRuns(view, release))
+  if (runs.length === 0) return []
+  return [...runs.map(describeLeftRun), `"essaim stack rollback --data ${code.stack} ${code.number}" goes further back`]
 }
 
 /** Each volume returns to the point of the first release after `target` that has changed it. */
-function choosePoints(view: ReadView, target: Release): readonly RestorePoint[] {
+function choosePoints(view: ReadView, target: Release, code: Release): readonly RestorePoint[] {
   const { stack, number } = target
   const lacks = (why: string): Error => refuse(stack, `${why}; ${OTHER_SOURCES}`)
   const later = listLaterReleases(view, target)
@@ -81,7 +97,7 @@ function choosePoints(view: ReadView, target: Release): readonly RestorePoint[] 
   const chosen = new Map<string, RestorePoint>()
   for (const release of later) {
     for (const entry of listChangedData(view, release)) {
-      if (chosen.has(entry.volumeId) || !isKnownTo(view, target, entry)) continue
+      if (chosen.has(entry.volumeId) || !isKnownTo(view, code, entry)) continue
       if (entry.point === undefined)
         throw lacks(
           `release ${release.number} has no restore point of ${entry.volumeName}, because ${entry.failure || 'it has ended too early'}`,

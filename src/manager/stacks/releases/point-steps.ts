@@ -122,7 +122,9 @@ export function advisePeriodicPoints(run: Run): void {
   const plain = volumes.find(({ origin, driver }) => origin?.periodic === true && driver?.name !== REPLICATED)
   if (plain === undefined) return
   const command = `essaim volume update --driver ${REPLICATED} --opt copies=1 ${plain.name}`
-  run.note(`to be able to undo a DELETE, "${command}" keeps the data of every minute, at about half the speed of writes`)
+  run.note(
+    `to be able to undo a DELETE, "${command}" keeps the data of every minute, at about half the speed of writes`,
+  )
 }
 
 /** Returns the data that the volume's operation is about to replace, as a point to which a rollback can return. */

@@ -35,9 +35,9 @@ export interface Rollback {
 export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const { view, stack } = draft.writer
   const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
-  const target = chooseTarget(draft, number)
-  if (request.data) planDataRollback(draft, target)
-  else draft.notes.push(...describeSchemaDifferences(view, target))
+  const chosen = chooseTarget(draft, number)
+  const target = request.data ? planDataRollback(draft, chosen) : chosen
+  if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
   const restored = listRestored(draft, target)
   const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))

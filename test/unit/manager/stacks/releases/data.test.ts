@@ -118,6 +118,32 @@ test('a plain rollback names the migrations that stay, and the data can still fo
   assert.match((await scene.plan(toRollback(2))).Warnings.join(), /lacks the migration shop_migrate of release 2/)
 })
 
+const listRestoredReleases = ({ view }: ReleaseScene, number: number) =>
+  view.get('release', `shop/${number}`)?.restored.map(({ beforeRelease }) => beforeRelease)
+
+test('the data does not go back behind an earlier rollback, after which the stack has kept writing', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.deploy(toRollback(1))
+  await scene.deploy(version(4))
+  assert.match((await scene.deploy(toRollback(3))).Notes.join(), /--data shop 3"/)
+  await scene.deploy(WITH_DATA)
+  assert.deepEqual(listRestoredReleases(scene, 6), [4, 4])
+})
+
+for (const exits of [0, 1])
+  test(`the data does not go back behind an earlier failed migration, if the last one exits with ${exits}`, async () => {
+    const scene = await startShop()
+    await scene.deploy(version(2, { migrate: { exits: 1 } }))
+    const last = await scene.deploy(version(3, { migrate: { exits } }))
+    const advice = exits === 0 ? (await scene.plan(toRollback(1))).Warnings : last.Notes
+    assert.match(advice.join(), /--data shop 2"/)
+    const { State, RollbackTo, Notes } = await scene.deploy(WITH_DATA)
+    assert.deepEqual([State, RollbackTo], ['complete', 1])
+    assert.deepEqual(listRestoredReleases(scene, 4), [3, 3])
+    assert.match(Notes.join(), /release 2 has not completed.*--data shop 1" goes further back/)
+  })
+
 test('after a restore behind a migration, the same file runs that migration once more', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
