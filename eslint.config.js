@@ -6,7 +6,7 @@ import { noTextDecisions } from './scripts/text-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/shared/{access,causes,compose,ipam,syntax}/*.ts',
+  'src/shared/{access,causes,compose,dockerfile,ipam,syntax}/*.ts',
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',
   'src/shared/problems/*.ts',
@@ -20,7 +20,7 @@ const PURE = [
   'src/shared/service-spec/*.ts',
   'src/worker/tasks/transitions.ts',
   'src/overlay/{model,plan,rules}/**/*.ts',
-  'src/runtime/{spec,dockerfile}/**/*.ts',
+  'src/runtime/spec/**/*.ts',
 ]
 
 // ESLint ignores a pattern that matches nothing, so renaming a file would silently end its check.

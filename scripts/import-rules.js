@@ -12,11 +12,12 @@ const SIBLINGS = {
   '': {
     shared: [],
     manager: ['shared'],
-    runtime: ['shared/base', 'shared/api-types'],
+    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile'],
     overlay: ['shared/base', 'shared/ipam'],
     engine: [
       'shared/base',
       'shared/api-types',
+      'shared/dockerfile',
       'shared/ipam',
       'shared/service-spec/databases.ts',
       'runtime',
@@ -45,6 +46,7 @@ const SIBLINGS = {
       'shared/causes',
       'shared/syntax',
       'shared/compose',
+      'shared/dockerfile',
       'shared/http-routes',
       'stacks/file-trees',
       'machines/scripts.ts',
@@ -75,7 +77,8 @@ const SIBLINGS = {
     replication: ['base'],
     'http-routes': ['base', 'api-types'],
     peer: ['base', 'api-types'],
-    compose: ['base', 'api-types', 'syntax'],
+    dockerfile: ['base', 'api-types', 'syntax'],
+    compose: ['base', 'api-types', 'dockerfile', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
     access: ['base', 'api-types', 'causes', 'http-routes', 'service-spec', 'syntax'],
     problems: ['base', 'api-types', 'causes', 'ipam', 'service-spec/databases.ts'],
@@ -150,7 +153,7 @@ const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
 /** Folders that the client loads too, with all that they may import. They must not bring the daemon's code along. */
 const IN_CLIENT = {
   'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
-  'stacks/file-trees': ['shared/base', 'shared/api-types'],
+  'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/dockerfile'],
   'machines/preflight': ['shared/base'],
 }
 

@@ -37,7 +37,7 @@ export interface FrontendSolveRequest {
   readonly definition: Buffer;
   readonly frontend: string;
   readonly frontendOptions: { [key: string]: string };
-  readonly frontendInputs: { [key: string]: Buffer };
+  readonly frontendInputs: { [key: string]: Definition };
 }
 
 export interface FrontendSolveRequest_FrontendOptionsEntry {
@@ -47,7 +47,7 @@ export interface FrontendSolveRequest_FrontendOptionsEntry {
 
 export interface FrontendSolveRequest_FrontendInputsEntry {
   readonly key: string;
-  readonly value: Buffer;
+  readonly value: Definition | undefined;
 }
 
 export interface FrontendSolveResponse {
@@ -60,6 +60,42 @@ export interface FrontendResult {
 
 export interface ResultReference {
   readonly id: string;
+  readonly definition: Definition | undefined;
+}
+
+/** A build in BuildKit's low-level form (solver/pb). */
+export interface Definition {
+  /** Each is an encoded Operation. */
+  readonly operations: readonly Buffer[];
+  /** By the digest of the operation. */
+  readonly metadata: { [key: string]: OperationMetadata };
+}
+
+export interface Definition_MetadataEntry {
+  readonly key: string;
+  readonly value: OperationMetadata | undefined;
+}
+
+export interface OperationMetadata {
+}
+
+export interface Operation {
+  readonly inputs: readonly OperationInput[];
+  readonly source: OperationSource | undefined;
+}
+
+export interface OperationInput {
+  readonly digest: string;
+}
+
+export interface OperationSource {
+  readonly identifier: string;
+}
+
+export interface EvaluateRequest {
+}
+
+export interface EvaluateResponse {
 }
 
 export interface ReturnRequest {
@@ -305,10 +341,10 @@ export const FrontendSolveRequest = {
       },
       {},
     );
-    message.frontendInputs = Object.entries(object.frontendInputs ?? {}).reduce<{ [key: string]: Buffer }>(
+    message.frontendInputs = Object.entries(object.frontendInputs ?? {}).reduce<{ [key: string]: Definition }>(
       (acc, [key, value]) => {
         if (value !== undefined) {
-          acc[key] = value;
+          acc[key] = Definition.fromPartial(value);
         }
         return acc;
       },
@@ -377,7 +413,7 @@ export const FrontendSolveRequest_FrontendOptionsEntry = {
 };
 
 function createBaseFrontendSolveRequest_FrontendInputsEntry(): FrontendSolveRequest_FrontendInputsEntry {
-  return { key: "", value: Buffer.alloc(0) };
+  return { key: "", value: undefined };
 }
 
 export const FrontendSolveRequest_FrontendInputsEntry = {
@@ -385,8 +421,8 @@ export const FrontendSolveRequest_FrontendInputsEntry = {
     if (message.key !== "") {
       writer.uint32(10).string(message.key);
     }
-    if (message.value.length !== 0) {
-      writer.uint32(18).bytes(message.value);
+    if (message.value !== undefined) {
+      Definition.encode(message.value, writer.uint32(18).fork()).ldelim();
     }
     return writer;
   },
@@ -410,7 +446,7 @@ export const FrontendSolveRequest_FrontendInputsEntry = {
             break;
           }
 
-          message.value = reader.bytes() as Buffer;
+          message.value = Definition.decode(reader, reader.uint32());
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -427,7 +463,9 @@ export const FrontendSolveRequest_FrontendInputsEntry = {
   fromPartial(object: DeepPartial<FrontendSolveRequest_FrontendInputsEntry>): FrontendSolveRequest_FrontendInputsEntry {
     const message = createBaseFrontendSolveRequest_FrontendInputsEntry() as any;
     message.key = object.key ?? "";
-    message.value = object.value ?? Buffer.alloc(0);
+    message.value = (object.value !== undefined && object.value !== null)
+      ? Definition.fromPartial(object.value)
+      : undefined;
     return message;
   },
 };
@@ -527,13 +565,16 @@ export const FrontendResult = {
 };
 
 function createBaseResultReference(): ResultReference {
-  return { id: "" };
+  return { id: "", definition: undefined };
 }
 
 export const ResultReference = {
   encode(message: ResultReference, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.id !== "") {
       writer.uint32(10).string(message.id);
+    }
+    if (message.definition !== undefined) {
+      Definition.encode(message.definition, writer.uint32(18).fork()).ldelim();
     }
     return writer;
   },
@@ -552,6 +593,13 @@ export const ResultReference = {
 
           message.id = reader.string();
           continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.definition = Definition.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -567,6 +615,384 @@ export const ResultReference = {
   fromPartial(object: DeepPartial<ResultReference>): ResultReference {
     const message = createBaseResultReference() as any;
     message.id = object.id ?? "";
+    message.definition = (object.definition !== undefined && object.definition !== null)
+      ? Definition.fromPartial(object.definition)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseDefinition(): Definition {
+  return { operations: [], metadata: {} };
+}
+
+export const Definition = {
+  encode(message: Definition, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.operations) {
+      writer.uint32(10).bytes(v!);
+    }
+    Object.entries(message.metadata).forEach(([key, value]) => {
+      Definition_MetadataEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Definition {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDefinition() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.operations.push(reader.bytes() as Buffer);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          const entry2 = Definition_MetadataEntry.decode(reader, reader.uint32());
+          if (entry2.value !== undefined) {
+            message.metadata[entry2.key] = entry2.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Definition>): Definition {
+    return Definition.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Definition>): Definition {
+    const message = createBaseDefinition() as any;
+    message.operations = object.operations?.map((e) => e) || [];
+    message.metadata = Object.entries(object.metadata ?? {}).reduce<{ [key: string]: OperationMetadata }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = OperationMetadata.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    return message;
+  },
+};
+
+function createBaseDefinition_MetadataEntry(): Definition_MetadataEntry {
+  return { key: "", value: undefined };
+}
+
+export const Definition_MetadataEntry = {
+  encode(message: Definition_MetadataEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      OperationMetadata.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Definition_MetadataEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDefinition_MetadataEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = OperationMetadata.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Definition_MetadataEntry>): Definition_MetadataEntry {
+    return Definition_MetadataEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Definition_MetadataEntry>): Definition_MetadataEntry {
+    const message = createBaseDefinition_MetadataEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? OperationMetadata.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseOperationMetadata(): OperationMetadata {
+  return {};
+}
+
+export const OperationMetadata = {
+  encode(_: OperationMetadata, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): OperationMetadata {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOperationMetadata() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<OperationMetadata>): OperationMetadata {
+    return OperationMetadata.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<OperationMetadata>): OperationMetadata {
+    const message = createBaseOperationMetadata() as any;
+    return message;
+  },
+};
+
+function createBaseOperation(): Operation {
+  return { inputs: [], source: undefined };
+}
+
+export const Operation = {
+  encode(message: Operation, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.inputs) {
+      OperationInput.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.source !== undefined) {
+      OperationSource.encode(message.source, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Operation {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOperation() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.inputs.push(OperationInput.decode(reader, reader.uint32()));
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.source = OperationSource.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Operation>): Operation {
+    return Operation.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Operation>): Operation {
+    const message = createBaseOperation() as any;
+    message.inputs = object.inputs?.map((e) => OperationInput.fromPartial(e)) || [];
+    message.source = (object.source !== undefined && object.source !== null)
+      ? OperationSource.fromPartial(object.source)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseOperationInput(): OperationInput {
+  return { digest: "" };
+}
+
+export const OperationInput = {
+  encode(message: OperationInput, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.digest !== "") {
+      writer.uint32(10).string(message.digest);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): OperationInput {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOperationInput() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<OperationInput>): OperationInput {
+    return OperationInput.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OperationInput>): OperationInput {
+    const message = createBaseOperationInput() as any;
+    message.digest = object.digest ?? "";
+    return message;
+  },
+};
+
+function createBaseOperationSource(): OperationSource {
+  return { identifier: "" };
+}
+
+export const OperationSource = {
+  encode(message: OperationSource, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.identifier !== "") {
+      writer.uint32(10).string(message.identifier);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): OperationSource {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOperationSource() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.identifier = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<OperationSource>): OperationSource {
+    return OperationSource.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OperationSource>): OperationSource {
+    const message = createBaseOperationSource() as any;
+    message.identifier = object.identifier ?? "";
+    return message;
+  },
+};
+
+function createBaseEvaluateRequest(): EvaluateRequest {
+  return {};
+}
+
+export const EvaluateRequest = {
+  encode(_: EvaluateRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): EvaluateRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEvaluateRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<EvaluateRequest>): EvaluateRequest {
+    return EvaluateRequest.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<EvaluateRequest>): EvaluateRequest {
+    const message = createBaseEvaluateRequest() as any;
+    return message;
+  },
+};
+
+function createBaseEvaluateResponse(): EvaluateResponse {
+  return {};
+}
+
+export const EvaluateResponse = {
+  encode(_: EvaluateResponse, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): EvaluateResponse {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEvaluateResponse() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<EvaluateResponse>): EvaluateResponse {
+    return EvaluateResponse.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<EvaluateResponse>): EvaluateResponse {
+    const message = createBaseEvaluateResponse() as any;
     return message;
   },
 };
@@ -808,6 +1234,15 @@ export const LLBBridgeService = {
     responseSerialize: (value: FrontendSolveResponse) => Buffer.from(FrontendSolveResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer) => FrontendSolveResponse.decode(value),
   },
+  evaluate: {
+    path: "/moby.buildkit.v1.frontend.LLBBridge/Evaluate",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: EvaluateRequest) => Buffer.from(EvaluateRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => EvaluateRequest.decode(value),
+    responseSerialize: (value: EvaluateResponse) => Buffer.from(EvaluateResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => EvaluateResponse.decode(value),
+  },
   return: {
     path: "/moby.buildkit.v1.frontend.LLBBridge/Return",
     requestStream: false,
@@ -822,6 +1257,7 @@ export const LLBBridgeService = {
 export interface LLBBridgeServer extends UntypedServiceImplementation {
   ping: handleUnaryCall<PingRequest, PongResponse>;
   solve: handleUnaryCall<FrontendSolveRequest, FrontendSolveResponse>;
+  evaluate: handleUnaryCall<EvaluateRequest, EvaluateResponse>;
   return: handleUnaryCall<ReturnRequest, ReturnResponse>;
 }
 
@@ -852,6 +1288,21 @@ export interface LLBBridgeClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: FrontendSolveResponse) => void,
+  ): ClientUnaryCall;
+  evaluate(
+    request: EvaluateRequest,
+    callback: (error: ServiceError | null, response: EvaluateResponse) => void,
+  ): ClientUnaryCall;
+  evaluate(
+    request: EvaluateRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: EvaluateResponse) => void,
+  ): ClientUnaryCall;
+  evaluate(
+    request: EvaluateRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: EvaluateResponse) => void,
   ): ClientUnaryCall;
   return(
     request: ReturnRequest,

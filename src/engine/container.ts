@@ -16,6 +16,8 @@ export class Container {
    * copies stay.
    */
   memoryFiles: readonly MemoryFile[] = []
+  /** See `CreateOptions.secretEnv`. */
+  secretEnv: readonly string[] = []
   removing = false
   /** Number of `docker cp` requests that use the stopped container's files. The files stay mounted while any does. */
   views = 0

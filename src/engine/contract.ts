@@ -153,9 +153,11 @@ export interface CreateOptions {
    * them, so the caller must create a new container.
    */
   readonly memoryFiles?: readonly MemoryFile[]
+  /** Variables with secrets, as `NAME=value`. They are kept like `memoryFiles`, and `inspect` does not show them. */
+  readonly secretEnv?: readonly string[]
   /**
    * The caller removes the container. If the daemon ends before that, it removes the container at its next start.
-   * Its files are not synced until `keep` turns it into a normal container.
+   * Its files are not synced until `keep` turns it into a normal container. It gets none of its image's volumes.
    */
   readonly temporary?: boolean
 }

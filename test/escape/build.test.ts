@@ -6,6 +6,7 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSy
 import { request, type IncomingMessage } from 'node:http'
 import { join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { fileNameOf } from '../../src/engine/build/context.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
 import { AttackedHost } from './attacked-host.ts'
@@ -82,8 +83,10 @@ describe('a name that leads out of its folder', () => {
   })
 
   test('a build writes nothing outside its folder through the name of a file from the web', async () => {
-    const text = await build('FROM scratch\nADD http://127.0.0.1:8078/x%2f..%2f.. /x/\n')
-    assert.match(text, /cannot determine filename from url/)
+    await served('index.html', 'index')
+    const text = await buildOnHostNetwork('FROM box:1\nADD http://127.0.0.1:8078/x/%2e%2e /x/\nRUN ls /x')
+    assert.match(text, /^__unnamed__$/m)
+    assert.equal(fileNameOf('http://127.0.0.1:8078/x%2f..%2f..'), undefined)
   })
 })
 
@@ -227,7 +230,7 @@ test('a pipe or a device in a context is not opened', async () => {
 
 test('a pattern with many stars does not keep essaimd busy', async () => {
   const text = await build(`FROM scratch\nCOPY ${'*a'.repeat(20)}b /x/`, { name: 'a'.repeat(99) })
-  assert.match(text, /no source files were specified/)
+  assert.match(text, /Successfully built/)
 })
 
 test('a variable that doubles itself does not fill the memory', async () => {
@@ -249,7 +252,7 @@ describe('a short input does not block essaimd or fill its memory', () => {
     ['a pattern that replaces in a variable', `${LARGE}ARG B=\${A//${'?'.repeat(2_000)}b/}`, TOO_LARGE],
     ['flags', `FROM scratch\nCOPY ${'--link '.repeat(100_000)}a b`, /more than 256 flags/],
     ['here-documents', `FROM scratch\n${'COPY <<a b\na\n'.repeat(200_000)}`, /more than 5000 instructions/],
-    ['spaces in a directive', `#a=b${' '.repeat(2 << 20)}c\nFROM scratch`, /No image was generated/],
+    ['spaces in a directive', `#a=b${' '.repeat(2 << 20)}c\nFROM scratch`, /Successfully built/],
     [
       'steps with a large config',
       `${LARGE}${times(7, (at) => `LABEL a${at}=$A\n`).join('')}${'USER a\n'.repeat(99)}`,
@@ -333,6 +336,14 @@ describe('a git repository', () => {
     assert.deepEqual(readdirSync(outside), [])
     assert.match(context, /wholepart/)
     assert.match(added, /wholepart/)
+  })
+
+  test('ADD checks the commit of a repository, and keeps .git if it is asked to', async () => {
+    const commit = machine.run('git', '-C', join(repositories, 'whole'), 'rev-parse', 'HEAD')
+    const add = (flags: string): Promise<string> =>
+      buildOnHostNetwork(`FROM box:1\nADD ${flags} git://127.0.0.1/whole /got\nRUN cat /got/.git/HEAD`)
+    assert.match(await add(`--keep-git-dir --checksum=${commit.slice(0, 8)}`), new RegExp(`^${commit}$`, 'm'))
+    assert.match(await add(`--checksum=${'0'.repeat(40)}`), /expected checksum to match/)
   })
 
   test('CVE-2019-13139, CVE-2026-15793: a git context takes no option in place of its branch', async () => {

@@ -1,6 +1,7 @@
 /** Converts the parameters of `POST /build` to a request for the builder. */
 import { invalidArgument } from '../../shared/base/errors.ts'
-import type { BuildRequest } from '../../engine/build/contract.ts'
+import { parseContextAddress } from '../../engine/build/context.ts'
+import type { BuildRequest, NamedContext } from '../../engine/build/contract.ts'
 import type { HostConfig } from '../../shared/api-types/containers.ts'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
 import type { Field } from '../../shared/api-types/field.ts'
@@ -51,7 +52,7 @@ export function toBuildRequest(
     dockerfile: textIn(parameters, 'dockerfile') || 'Dockerfile',
     tags: listIn(parameters, 't').filter((tag) => tag !== ''),
     target: textIn(parameters, 'target'),
-    ...(parameters['version'] !== '2' && { allStages: true }),
+    ...toContexts(parameters),
     arguments: parseArguments(parameters['buildargs']),
     labels: (parameters['labels'] as Record<string, string> | undefined) ?? {},
     cacheFrom: listIn(parameters, 'cachefrom'),
@@ -65,6 +66,17 @@ export function toBuildRequest(
     allowsHostNetwork: false,
     credentials: async (registry) => credentialsIn(credentials, registry),
   }
+}
+
+/** With named contexts, the archive has a folder for each context. */
+function toContexts(parameters: Parameters): Pick<BuildRequest, 'contexts' | 'contextFolder'> {
+  const addresses = Object.entries((parameters['contexts'] as Record<string, string> | undefined) ?? {})
+  if (addresses.length === 0) return {}
+  const contexts = addresses.map(([name, address]): [string, NamedContext] => [
+    name,
+    address.startsWith('./') ? { kind: 'packed', folder: address } : parseContextAddress(name, address),
+  ])
+  return { contexts: Object.fromEntries(contexts), contextFolder: 'context' }
 }
 
 /**

@@ -12,7 +12,18 @@ export interface PackedContext {
   readonly archive: Readable
   /** Path of the Dockerfile in the context. */
   readonly dockerfile: string
+  /** The parameter `contexts` of `POST /build`, as JSON. */
+  readonly contexts?: string
 }
+
+interface ListedContext {
+  readonly files: Iterable<PackedFile>
+  readonly dockerfile: string
+}
+
+/** Returns whether a context is for the engine to fetch. */
+export const isAddress = (path: string): boolean =>
+  !existsSync(path) && /^(?:[a-z-]+:\/\/|git@|github\.com\/)/.test(path)
 
 const unable = (why: string): Error => invalidArgument('build-context', `unable to prepare context: ${why}`)
 
@@ -20,20 +31,55 @@ const unable = (why: string): Error => invalidArgument('build-context', `unable 
  * Returns the context of a local folder.
  *
  * @param file value of `-f`: a path relative to the working directory, or `-`
+ * @param named values of `--build-context`
  * @throws invalid-argument `build-context`
  */
-export async function contextOfFolder(path: string, file: string | undefined, stdin: Readable): Promise<PackedContext> {
+export async function contextOfFolder(
+  path: string,
+  file: string | undefined,
+  stdin: Readable,
+  named: readonly string[] = [],
+): Promise<PackedContext> {
+  const { files, dockerfile } = await listMain(findFolder(path), file, stdin)
+  if (named.length === 0) return { archive: packTar(files), dockerfile }
+  // An engine without named contexts finds no Dockerfile in this archive, so it cannot build a wrong image.
+  const folders = new Map([['context', files]])
+  const contexts = new Map<string, string>()
+  for (const [index, entry] of named.entries()) {
+    const [name = '', source = ''] = entry.split(/=(.*)/s)
+    if (name === '' || source === '') throw unable(`--build-context must be NAME=SOURCE, not ${JSON.stringify(entry)}`)
+    contexts.set(name, isAddress(source) ? source : `./${index}`)
+    if (!isAddress(source)) folders.set(String(index), listContext(findFolder(source), []))
+  }
+  return { archive: packTar(inFolders(folders)), dockerfile, contexts: JSON.stringify(Object.fromEntries(contexts)) }
+}
+
+function* inFolders(folders: ReadonlyMap<string, Iterable<PackedFile>>): Generator<PackedFile> {
+  for (const [name, files] of folders) {
+    yield { name, mode: 0o755 }
+    for (const file of files) yield { ...file, name: `${name}/${file.name}` }
+  }
+}
+
+function findFolder(path: string): string {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (stats === undefined) throw unable(`path ${JSON.stringify(path)} not found`)
   if (!stats.isDirectory()) throw unable(`context must be a directory: ${resolve(path)}`)
-  const folder = realpathSync(path)
+  return realpathSync(path)
+}
+
+async function listMain(folder: string, file: string | undefined, stdin: Readable): Promise<ListedContext> {
   if (file === '-') return withExtra(folder, await buffer(stdin))
   const found = dockerfileIn(folder, file)
+  const ownIgnored = readIfPresent(`${resolve(folder, found)}.dockerignore`)
   // On Windows, there is no relative path to another drive.
-  if (found.startsWith('..') || isAbsolute(found)) return withExtra(folder, readFileSync(resolve(folder, found)))
+  if (found.startsWith('..') || isAbsolute(found)) return withExtra(folder, readFileSync(resolve(folder, found)), ownIgnored)
   const dockerfile = found.replaceAll(sep, '/')
-  return { archive: packTar(listContext(folder, dockerfile)), dockerfile }
+  const forEngine = ['.dockerignore', dockerfile, `${dockerfile}.dockerignore`]
+  return { files: listContext(folder, forEngine, ownIgnored), dockerfile }
 }
+
+const readIfPresent = (path: string): Buffer | undefined => (existsSync(path) ? readFileSync(path) : undefined)
 
 /** Returns the Dockerfile's path relative to the context. */
 function dockerfileIn(folder: string, file: string | undefined): string {
@@ -45,9 +91,11 @@ function dockerfileIn(folder: string, file: string | undefined): string {
 }
 
 /** Adds a Dockerfile from outside the context, under a random name. */
-function withExtra(folder: string, text: Buffer): PackedContext {
+function withExtra(folder: string, text: Buffer, ownIgnored?: Buffer): ListedContext {
   const name = `.dockerfile.${randomBytes(10).toString('hex')}`
-  return { archive: packTar([...listContext(folder, name), { name, content: text, mode: 0o644 }]), dockerfile: name }
+  const files = [...listContext(folder, ['.dockerignore'], ownIgnored), { name, content: text, mode: 0o644 }]
+  if (ownIgnored !== undefined) files.push({ name: `${name}.dockerignore`, content: ownIgnored, mode: 0o644 })
+  return { files, dockerfile: name }
 }
 
 /** Returns the context from standard input, which is an archive or just a Dockerfile. */
@@ -79,10 +127,9 @@ function isArchive(head: Buffer): boolean {
   return ['1f8b08', '425a68', 'fd377a585a00', '28b52ffd'].some((magic) => head.toString('hex', 0, 6).startsWith(magic))
 }
 
-function listContext(folder: string, dockerfile: string): Iterable<PackedFile> {
-  const ignored = join(folder, '.dockerignore')
-  const rules = new IgnoreRules(existsSync(ignored) ? readFileSync(ignored, 'utf8') : '')
-  return listNames(folder, rules, new Set(['.dockerignore', dockerfile]))
+/** @param always paths that are sent although they are ignored */
+function listContext(folder: string, always: readonly string[], ignored = readIfPresent(join(folder, '.dockerignore'))): Iterable<PackedFile> {
+  return listNames(folder, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
 }
 
 /** Yields the files to pack. A folder comes before its content. */
@@ -97,9 +144,19 @@ function* listNames(
     const stats = lstatSync(join(folder, path), { throwIfNoEntry: false })
     if (stats === undefined || stats.isSocket()) continue
     const isKept = always.has(path) || !rules.excludes(path)
-    if (isKept) yield { name: path, path: join(folder, path) }
+    const self = { name: path, path: join(folder, path) }
+    if (isKept) yield self
     const holdsDockerfile = [...always].some((each) => each.startsWith(`${path}/`))
-    if (stats.isDirectory() && (isKept || holdsDockerfile || rules.mayKeepBelow(path)))
-      yield* listNames(folder, rules, always, path)
+    if (!stats.isDirectory() || !(isKept || holdsDockerfile || rules.mayKeepBelow(path))) continue
+    const content = listNames(folder, rules, always, path)
+    yield* isKept ? content : withParent(self, content)
   }
+}
+
+/** Yields an ignored folder only if it has content. It then keeps its mode. */
+function* withParent(folder: PackedFile, content: Generator<PackedFile>): Generator<PackedFile> {
+  const first = content.next()
+  if (first.done === true) return
+  yield* [folder, first.value]
+  yield* content
 }

@@ -15,7 +15,7 @@ import { parseUlimit } from '../parse/references.ts'
 import { registryConfigOf } from '../registry-auth.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
-import { contextOfFolder, contextOfInput, type PackedContext } from './build-context.ts'
+import { contextOfFolder, contextOfInput, isAddress, type PackedContext } from './build-context.ts'
 import { checkReference } from '../../shared/syntax/image-reference.ts'
 
 export const build: CommandSpec = {
@@ -27,6 +27,7 @@ export const build: CommandSpec = {
   options: [
     { flags: '--add-host <list>', list: true, help: 'Add a custom host-to-IP mapping ("host:ip")' },
     { flags: '--build-arg <list>', list: true, help: 'Set build-time variables' },
+    { flags: '--build-context <list>', list: true, help: 'Additional build contexts (Essaim only)' },
     { flags: '--cache-from <strings>', list: true, help: 'Images to consider as cache sources' },
     { flags: '--cgroup-parent <string>', help: 'Set the parent cgroup for the "RUN" instructions during build' },
     { flags: '--compress', help: 'Compress the build context using gzip' },
@@ -65,7 +66,7 @@ export const build: CommandSpec = {
     const query = toQuery(flags, cli.env)
     const idFile = flags.text('iidfile')
     if (idFile !== undefined && existsSync(idFile)) rmSync(idFile)
-    const context = await contextOf(path, flags.text('file'), cli.stdin)
+    const context = await contextOf(path, flags, cli.stdin)
     const quiet = flags.flag('quiet') === true
     const messages = cli.client().lines('POST /build', {
       signal: cli.signal,
@@ -74,7 +75,7 @@ export const build: CommandSpec = {
         ...query,
         ...(typeof context === 'string'
           ? { remote: context, dockerfile: flags.text('file') }
-          : { dockerfile: context.dockerfile }),
+          : { dockerfile: context.dockerfile, contexts: context.contexts }),
       },
       ...(typeof context === 'string'
         ? {}
@@ -86,14 +87,17 @@ export const build: CommandSpec = {
   },
 }
 
-async function contextOf(path: string, file: string | undefined, stdin: Readable): Promise<PackedContext | string> {
+async function contextOf(path: string, flags: Flags, stdin: Readable): Promise<PackedContext | string> {
+  const file = flags.text('file')
+  const named = flags.list('build-context') ?? []
+  if (named.length > 0 && (path === '-' || isAddress(path)))
+    throw invalidArgument('build-context', '--build-context needs a folder as the main context')
   if (path === '-') {
     if (file === '-')
       throw invalidArgument('build-context', "invalid argument: can't use stdin for both build context and dockerfile")
     return await contextOfInput(stdin, file)
   }
-  if (!existsSync(path) && /^(?:https?:\/\/|git:\/\/|ssh:\/\/|git@|github\.com\/)/.test(path)) return path
-  return await contextOfFolder(path, file, stdin)
+  return isAddress(path) ? path : await contextOfFolder(path, file, stdin, named)
 }
 
 /** On a terminal, the progress is updated after this many bytes. */

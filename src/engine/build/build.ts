@@ -4,31 +4,27 @@ import { join } from 'node:path'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { allOrNone } from '../../shared/base/lifecycle.ts'
-import type { AuthConfig, ImageConfig, OciPlatform } from '../../shared/api-types/images.ts'
+import type { AuthConfig, OciPlatform } from '../../shared/api-types/images.ts'
 import {
-  BuildArguments,
-  contextPaths,
-  expandWord,
-  instructionAllowance,
-  neededImages,
-  neededStages,
+  BuildPlan,
+  listReads,
+  MAIN_CONTEXT,
   parseDockerfile,
   parseTriggers,
-  stageNamed,
-  findTarget,
   type Dockerfile,
+  type Escape,
   type Instruction,
-  type Stage,
-} from '../../runtime/dockerfile/index.ts'
+  type Origin,
+} from '../../shared/dockerfile/index.ts'
+import type { ResolvedImage } from '../../runtime/image/contract.ts'
 import { familiarString, parseReference, withDefaultTag, type ImageTree } from '../../runtime/image/index.ts'
 import { machinePlatform, parsePlatform } from '../../runtime/image/platform.ts'
-import { receiveContext, type BuildContext } from './context.ts'
-import type { BuildRequest } from './contract.ts'
-import { StageRun } from './stage.ts'
-import type { BuildParts, BuildRun, BuildServices } from './parts.ts'
+import { ADDED_DOCKERFILE, ContextFolders } from './context.ts'
+import type { BuildRequest, NamedContext, NamedImage } from './contract.ts'
+import { StageRun, type StageState } from './stage.ts'
+import type { BuildParts, BuildRun, BuildServices, StageParts } from './parts.ts'
 
-/** Docker adds this variable to images without a PATH. */
-const DEFAULT_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+const SCRATCH: StageState = { imageId: '', config: { WorkingDir: '/' } }
 
 /** Stages beyond this number wait. Commands often wait for downloads, so more stages than cores are useful. */
 const MAX_STAGES_AT_ONCE = 8
@@ -39,11 +35,9 @@ const MAX_STAGES_AT_ONCE = 8
  */
 const MAX_CONFIG_BYTES = 128 << 20
 
-interface StageResult {
-  readonly imageId: string
-  readonly config: ImageConfig
+interface StageResult extends StageState {
   /** Id of the stage's base image. */
-  readonly baseId?: string
+  readonly baseId: string
 }
 
 /** A running stage. Its signal also aborts when another stage fails. */
@@ -53,63 +47,31 @@ interface Running extends Pick<BuildParts, 'reporter' | 'signal'> {
 
 /** Builds the target stage and tags its image. @returns the image's id */
 export async function runBuild(services: BuildServices, run: BuildRun): Promise<string> {
-  const { request, signal, scratch } = run
+  const { request, scratch } = run
   // Check platform and tags first, so that a bad one fails before any work is done.
-  platformArguments(request.platform)
+  toPlatform(request.platform)
   const tags = request.tags.map((tag) => parseTag(tag))
   const openUrl: BuildParts['openUrl'] = (...download) => services.library.openUrl(...download)
-  const context = await receiveContext({
-    source: request.context,
-    folder: join(scratch, 'context'),
-    dockerfile: request.dockerfile,
-    openUrl,
-    caches: services.caches,
-    scope: request.confinement?.scope,
-    signal,
-  })
-  const dockerfile = readDockerfile(context.dockerfile, request.dockerfile)
-  const target = findTarget(dockerfile.stages, request.target)
-  const build = new Build(services, run, labelled(dockerfile, target, request.labels), context, openUrl)
-  try {
-    const id = await build.make(target)
-    services.library.announceBuilt(id)
-    for (const tag of tags) await services.library.tag(id, tag)
-    // Release the build's images before reporting the id, because a client may remove the image as soon as it reads it.
-    run.holds.clear()
-    await run.reporter.stageBuilt(id)
-    await run.reporter.built(id)
-    for (const tag of tags) await run.reporter.tagged(tag)
-    return id
-  } finally {
-    build.close()
-    context.close()
-  }
+  const parts = { ...services, ...run, openUrl }
+  using opened = new DisposableStack()
+  const contexts = opened.adopt(new ContextFolders(parts, join(scratch, 'context')), (each) => each.close())
+  const dockerfile = readDockerfile(await contexts.open(), request.dockerfile)
+  const build = opened.adopt(new Build(parts, dockerfile, contexts), (each) => each.close())
+  const id = await build.make()
+  services.library.announceBuilt(id)
+  for (const tag of tags) await services.library.tag(id, tag)
+  // Release the build's images before reporting the id, because a client may remove the image as soon as it reads it.
+  run.holds.clear()
+  await run.reporter.stageBuilt(id)
+  await run.reporter.built(id)
+  for (const tag of tags) await run.reporter.tagged(tag)
+  return id
 }
 
-function declareGlobals({ escape, globals }: Dockerfile, known: BuildArguments): void {
-  const work = instructionAllowance()
-  for (const { name, value } of globals.flatMap(({ arguments: declared }) => declared))
-    known.declareGlobal(
-      name,
-      value === undefined ? undefined : expandWord(value, escape, (other) => known.global(other), work),
-    )
-}
-
-/**
- * Returns the images that a build needs, by their names in the Dockerfile.
- *
- * @param platform that of the node that builds, such as `linux/arm64`
- * @throws invalid-argument `bad-dockerfile`, `no-such-target`
- */
-export function listSourceImages(
-  text: string,
-  { target, args, platform }: { target: string; args: Readonly<Record<string, string>>; platform: string },
-): readonly string[] {
-  const dockerfile = parseDockerfile(text)
-  const machine = parsePlatform(platform, machinePlatform(process.arch))
-  const known = new BuildArguments({ given: args, platform: platformArguments('', machine) })
-  declareGlobals(dockerfile, known)
-  return neededImages(dockerfile, findTarget(dockerfile.stages, target), (name) => known.global(name))
+/** @param asked '' for this machine's platform */
+function toPlatform(asked: string): OciPlatform {
+  const machine = machinePlatform(process.arch)
+  return asked === '' ? machine : parsePlatform(asked, machine)
 }
 
 function parseTag(text: string): string {
@@ -123,7 +85,7 @@ function readDockerfile(text: string, name: string): Dockerfile {
   try {
     return parseDockerfile(text)
   } catch (cause) {
-    if (name === 'Dockerfile' || name.startsWith('.dockerfile.')) throw cause
+    if (name === 'Dockerfile' || name.startsWith(ADDED_DOCKERFILE)) throw cause
     throw invalidArgument('bad-dockerfile', `failed to parse ${name}: ${messageOf(cause)}`, {
       cause,
       ...(cause instanceof EssaimError ? { facts: cause.facts } : {}),
@@ -131,11 +93,11 @@ function readDockerfile(text: string, name: string): Dockerfile {
   }
 }
 
-/** Adds the labels of `--label` as a LABEL instruction at the end of the target stage. */
-function labelled(dockerfile: Dockerfile, target: number, labels: Readonly<Record<string, string>>): Dockerfile {
+/** Converts `--label` to instructions for the end of the target stage. */
+function toLabelInstructions(labels: Readonly<Record<string, string>>, escape: Escape): readonly Instruction[] {
   const literal = (text: string): string =>
-    text.replaceAll(/[^\w.:/@,-]/g, (character) => `${dockerfile.escape}${character}`)
-  const added = Object.entries(labels)
+    text.replaceAll(/[^\w.:/@,-]/g, (character) => `${escape}${character}`)
+  return Object.entries(labels)
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, value]): Instruction => ({
       is: 'LABEL',
@@ -143,70 +105,59 @@ function labelled(dockerfile: Dockerfile, target: number, labels: Readonly<Recor
       line: 0,
       shown: `LABEL ${name}=${value}`,
     }))
-  return {
-    ...dockerfile,
-    stages: dockerfile.stages.map((stage, index) =>
-      index === target ? { ...stage, instructions: [...stage.instructions, ...added] } : stage,
-    ),
-  }
 }
 
+const isNamedImage = (named: NamedContext | undefined): named is NamedImage =>
+  named?.kind === 'image' || named?.kind === 'built'
+
 class Build {
-  readonly #parts: BuildParts
+  readonly #parts: BuildParts & BuildRun
   readonly #dockerfile: Dockerfile
-  readonly #arguments: BuildArguments
-  readonly #context: BuildContext
-  /** Folder with the files of the context that the Dockerfile names. */
-  #namedFiles: string | undefined
-  /** Folder with the whole context. */
-  #allFiles: Promise<string> | undefined
-  readonly #scratch: string
-  /** Index of the stage whose image is the result. */
-  #target = 0
+  readonly #plan: BuildPlan
+  readonly #labels: readonly Instruction[]
+  readonly #contexts: ContextFolders
+  /** The folders of contexts, by name and by whether they are complete. */
+  readonly #folders = new Map<string, Promise<string>>()
+  /** Set when an image has ONBUILD instructions that read files. The plan does not know them. */
+  #needsAllFiles = false
   /** The stages that have started, by index. */
   readonly #results = new Map<number, Promise<StageResult>>()
   /** Base images by platform and name. Stages with the same base share one pull. */
-  readonly #images = new Map<string, Promise<StageResult>>()
+  readonly #images = new Map<string, Promise<StageState>>()
   readonly #trees = new Map<string, Promise<ImageTree>>()
   readonly #configs = new Allowance(MAX_CONFIG_BYTES, () =>
     invalidArgument('build-too-large', 'the build has too many steps for the size of their configs and histories'),
   )
 
-  constructor(
-    services: BuildServices,
-    { request, reporter, signal, holds, scratch }: BuildRun,
-    dockerfile: Dockerfile,
-    context: BuildContext,
-    openUrl: BuildParts['openUrl'],
-  ) {
+  constructor(parts: BuildParts & BuildRun, dockerfile: Dockerfile, contexts: ContextFolders) {
+    const { request } = parts
+    this.#parts = parts
     this.#dockerfile = dockerfile
-    this.#context = context
-    this.#scratch = scratch
-    this.#arguments = new BuildArguments({ given: request.arguments, platform: platformArguments(request.platform) })
-    this.#parts = { ...services, request, signal, holds, openUrl, reporter }
+    this.#contexts = contexts
+    this.#labels = toLabelInstructions(request.labels, dockerfile.escape)
+    this.#plan = new BuildPlan(dockerfile, {
+      target: request.target,
+      contexts: Object.keys(request.contexts ?? {}),
+      given: request.arguments,
+      buildPlatform: toPlatform(''),
+      targetPlatform: toPlatform(request.platform),
+    })
   }
 
-  async make(target: number): Promise<string> {
-    this.#target = target
+  async make(): Promise<string> {
     const { reporter } = this.#parts
-    for (const text of this.#dockerfile.gaps) await reporter.emptyContinuation(text)
-    const { globals } = this.#dockerfile
-    declareGlobals(this.#dockerfile, this.#arguments)
-    const needed = this.#parts.request.allStages
-      ? Array.from({ length: target + 1 }, (_, index) => index)
-      : neededStages(this.#dockerfile, target, (name) => this.#arguments.global(name))
+    const { gaps, globals } = this.#dockerfile
+    const { needed, target, paths } = this.#plan
+    for (const text of gaps) await reporter.emptyContinuation(text)
     reporter.expect(globals, '')
     for (const index of needed) this.#expect(index)
     for (const step of globals) await reporter.begin(step)
-    const paths = contextPaths(needed.flatMap((index) => this.#dockerfile.stages[index]?.instructions ?? []))
-    if (paths === undefined) await this.#wholeContext()
-    else if (paths.length > 0) this.#namedFiles = await this.#context.files(paths)
+    if (paths?.length !== 0) await this.#folderOf(MAIN_CONTEXT)
     // Stages start in order and wait only for earlier ones, so the limit cannot cause a deadlock.
     const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
     await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
-    const { imageId, baseId = '' } = await this.#result(target, this.#parts.signal)
-    if (imageId === '') throw invalidArgument('no-image', 'No image was generated. Is your Dockerfile empty?')
-    const unused = this.#arguments.unused()
+    const { imageId, baseId } = await this.#result(target, this.#parts.signal)
+    const unused = this.#plan.arguments.unused()
     if (unused.length > 0) await reporter.warn(`One or more build-args [${unused.join(' ')}] were not consumed`)
     const { request, images, holds, signal } = this.#parts
     if (request.squash !== true) return imageId
@@ -220,12 +171,17 @@ class Build {
     this.#trees.clear()
   }
 
+  #instructionsOf(index: number): readonly Instruction[] {
+    const { stages, target } = this.#plan
+    return [...(stages[index]?.instructions ?? []), ...(index === target ? this.#labels : [])]
+  }
+
   #expect(index: number): void {
     const { stages } = this.#dockerfile
     const stage = stages[index]
     if (stage !== undefined)
       this.#parts.reporter.expect(
-        [stage.from, ...stage.instructions],
+        [stage.from, ...this.#instructionsOf(index)],
         stages.length === 1 ? '' : stage.from.name || `stage-${index}`,
       )
   }
@@ -239,80 +195,109 @@ class Build {
   }
 
   async #stage(running: Running): Promise<StageResult> {
-    const { index, reporter, signal } = running
-    const stage = this.#dockerfile.stages[index]
-    assert(stage !== undefined)
-    await reporter.begin(stage.from)
-    const base = await this.#base(stage, running)
-    const run = new StageRun(
-      {
-        ...this.#parts,
-        reporter,
-        signal,
-        escape: this.#dockerfile.escape,
-        arguments: this.#arguments.forStage(),
-        treeOf: (from, forContainer) => this.#treeOf(from, running, forContainer ?? false),
-        scratch: this.#scratch,
-        configs: this.#configs,
-      },
-      base,
-    )
-    await this.#runTriggers(run, running)
+    const { index, reporter } = running
+    const { from } = this.#plan.stages[index] ?? {}
+    assert(from !== undefined)
+    await reporter.begin(from)
+    const platform = this.#plan.expand(from.platform) || this.#parts.request.platform
+    const origin = this.#plan.baseOf(index)
+    const base = await this.#stateOf(origin, platform, running)
+    const run = new StageRun(this.#stageParts(running), base, toPlatform(platform))
+    await this.#runTriggers(run, origin, running)
     await reporter.done(run.imageId)
-    for (const instruction of stage.instructions) {
+    for (const instruction of this.#instructionsOf(index)) {
       await reporter.begin(instruction)
       await run.execute(instruction)
       await reporter.done(run.imageId)
     }
     // For the target stage, `runBuild` calls `stageBuilt`, after the image has its tags.
-    if (run.imageId !== '' && index !== this.#target) await reporter.stageBuilt(run.imageId)
-    return { imageId: run.imageId, config: run.config, baseId: base.imageId }
+    if (index === this.#plan.target) await run.save()
+    else if (run.imageId !== '') await reporter.stageBuilt(run.imageId)
+    return { ...run.result, baseId: base.imageId }
   }
 
-  /** Runs the ONBUILD instructions of the base image. */
-  async #runTriggers(run: StageRun, { reporter }: Running): Promise<void> {
+  #stageParts(running: Running, originOf = (from: string) => this.#plan.originOf(from, running.index)): StageParts {
+    return {
+      ...this.#parts,
+      ...running,
+      escape: this.#dockerfile.escape,
+      arguments: this.#plan.arguments,
+      treeOf: (from, forContainer = false) => this.#treeOf(originOf(from), running, forContainer),
+      isImage: (from) => this.#filesNameOf(originOf(from)) === undefined,
+      configs: this.#configs,
+    }
+  }
+
+  /** Runs the ONBUILD instructions of the base. */
+  async #runTriggers(run: StageRun, base: Origin, { reporter }: Running): Promise<void> {
     const triggers = run.dropTriggers()
     if (triggers.length === 0) return
     await reporter.triggers(triggers.length)
     const instructions = parseTriggers(triggers)
-    if (contextPaths(instructions)?.length !== 0) await this.#wholeContext()
+    this.#needsAllFiles ||= base.kind !== 'stage' && instructions.flatMap(listReads).length > 0
     for (const instruction of instructions) await run.execute(instruction)
   }
 
-  /** Fetches the whole context. ONBUILD instructions may need files that the Dockerfile does not name. */
-  #wholeContext(): Promise<string> {
-    return (this.#allFiles ??= this.#context.files())
+  /** Returns undefined for the main context. */
+  #named(name: string): NamedContext | undefined {
+    return name === MAIN_CONTEXT ? undefined : this.#parts.request.contexts?.[name]
   }
 
-  async #base({ from }: Stage, running: Running): Promise<StageResult & { readonly platform: OciPlatform }> {
-    const { escape, stages } = this.#dockerfile
-    const expand = (word: string): string => expandWord(word, escape, (name) => this.#arguments.global(name))
-    const name = expand(from.base)
-    const machine = machinePlatform(process.arch)
-    const asked = expand(from.platform) || this.#parts.request.platform
-    const platform = asked === '' ? machine : parsePlatform(asked, machine)
-    if (name === '') throw invalidArgument('no-base', `base name (${from.base}) should not be blank`)
-    const earlier = stageNamed(stages, name, running.index, false)
-    if (earlier !== undefined) return { ...(await this.#result(earlier, running.signal)), platform }
-    if (name === 'scratch') return { imageId: '', config: { Env: [DEFAULT_PATH] }, platform }
-    const { imageId, config } = await this.#image(name, asked, running)
-    const env = config.Env ?? []
-    return {
-      imageId,
-      config: env.some((entry) => entry.startsWith('PATH=')) ? config : { ...config, Env: [...env, DEFAULT_PATH] },
-      platform,
+  /** Returns the name of a context that consists of files. Returns undefined for every kind of image. */
+  #filesNameOf(origin: Origin): string | undefined {
+    return origin.kind === 'context' && !isNamedImage(this.#named(origin.name)) ? origin.name : undefined
+  }
+
+  /** Fetches the needed files of a context, once. */
+  #folderOf(name: string): Promise<string> {
+    const named = this.#named(name)
+    assert(!isNamedImage(named))
+    const planned = this.#plan.pathsIn(name)
+    const paths = this.#needsAllFiles || planned?.length === 0 ? undefined : planned
+    const key = `${paths === undefined ? 'all' : 'some'} ${name}`
+    const folder = this.#folders.get(key) ?? this.#contexts.files(named, paths)
+    this.#folders.set(key, folder)
+    return folder
+  }
+
+  async #stateOf(origin: Origin, platform: string, running: Running): Promise<StageState> {
+    if (origin.kind === 'scratch') return SCRATCH
+    if (origin.kind === 'stage') return await this.#earlierStage(origin.index, running)
+    if (origin.kind === 'image') return await this.#image(origin.name, platform, running)
+    const named = this.#named(origin.name)
+    if (named?.kind === 'built') return this.#hold(this.#parts.library.resolve(named.imageId))
+    if (named?.kind === 'image')
+      return named.reference === 'scratch' ? SCRATCH : await this.#image(named.reference, platform, running)
+    // The stage starts with the files of the context.
+    const parts = this.#stageParts(running, () => origin)
+    const run = new StageRun(parts, SCRATCH, toPlatform(platform))
+    for (const instruction of parseTriggers(['COPY . /'])) await run.execute(instruction)
+    return run.result
+  }
+
+  #earlierStage(index: number, { signal }: Running): Promise<StageResult> {
+    if (!this.#results.has(index)) {
+      // Only an ONBUILD instruction names this stage, so it was not among the needed stages.
+      this.#needsAllFiles = true
+      this.#expect(index)
     }
+    return this.#result(index, signal)
   }
 
-  #image(name: string, platform: string, running: Running): Promise<StageResult> {
+  #hold({ id, config }: ResolvedImage): StageState {
+    this.#parts.holds.add(id)
+    return { imageId: id, config }
+  }
+
+  #image(name: string, platform: string, running: Running): Promise<StageState> {
     const key = `${platform} ${name}`
     const image = this.#images.get(key) ?? this.#fetch(name, platform, running)
     this.#images.set(key, image)
     return image
   }
 
-  async #fetch(name: string, platform: string, { reporter, signal }: Running): Promise<StageResult> {
-    const { library, request, holds } = this.#parts
+  async #fetch(name: string, platform: string, { reporter, signal }: Running): Promise<StageState> {
+    const { library, request } = this.#parts
     let writing = 0
     const ensure = request.confinement?.findImage ?? library.ensure.bind(library)
     const image = await ensure(name, {
@@ -327,26 +312,18 @@ class Build {
       },
       ...(platform === '' ? {} : { platform }),
     })
-    holds.add(image.id)
-    return { imageId: image.id, config: image.config }
+    return this.#hold(image)
   }
 
   /** Returns the folder from which an instruction reads: the context, another stage or an image. */
-  async #treeOf(from: string, running: Running, forContainer: boolean): Promise<string> {
-    if (from === '') {
-      const folder = await (this.#allFiles ?? this.#namedFiles ?? this.#wholeContext())
-      if (forContainer) this.#context.expose(folder)
+  async #treeOf(origin: Origin, running: Running, forContainer: boolean): Promise<string> {
+    const context = this.#filesNameOf(origin)
+    if (context !== undefined) {
+      const folder = await this.#folderOf(context)
+      if (forContainer) this.#contexts.expose(folder)
       return folder
     }
-    const earlier = stageNamed(this.#dockerfile.stages, from, running.index, true)
-    if (earlier !== undefined && !this.#results.has(earlier)) {
-      // Only an ONBUILD instruction names this stage, so it was not among the needed stages.
-      await this.#wholeContext()
-      if (!this.#results.has(earlier)) this.#expect(earlier)
-    }
-    const { imageId } = await (earlier === undefined
-      ? this.#sourceImage(from, running)
-      : this.#result(earlier, running.signal))
+    const { imageId } = await this.#source(origin, running)
     const { images } = this.#parts
     const remapped = forContainer && images.remapped
     const key = remapped ? `${imageId} for containers` : imageId
@@ -356,34 +333,15 @@ class Build {
     return (await tree).folder
   }
 
-  async #sourceImage(name: string, running: Running): Promise<StageResult> {
+  async #source(origin: Origin, running: Running): Promise<StageState> {
     try {
-      return await this.#image(name, this.#parts.request.platform, running)
+      return await this.#stateOf(origin, this.#parts.request.platform, running)
     } catch (cause) {
+      if (origin.kind !== 'image') throw cause
       running.signal.throwIfAborted()
-      throw invalidArgument('bad-source', `invalid from flag value ${name}: ${messageOf(cause)}`, { cause })
+      throw invalidArgument('bad-source', `invalid from flag value ${origin.name}: ${messageOf(cause)}`, { cause })
     }
   }
-}
-
-/**
- * Returns the ARGs that every Dockerfile may use. Source: Dockerfile reference, "Automatic platform ARGs in the global
- * scope".
- */
-function platformArguments(asked: string, machine = machinePlatform(process.arch)): Readonly<Record<string, string>> {
-  const of = (
-    prefix: string,
-    { os, architecture, variant = '' }: OciPlatform,
-  ): readonly (readonly [string, string])[] => [
-    [`${prefix}PLATFORM`, [os, architecture, ...(variant === '' ? [] : [variant])].join('/')],
-    [`${prefix}OS`, os],
-    [`${prefix}ARCH`, architecture],
-    [`${prefix}VARIANT`, variant],
-  ]
-  return Object.fromEntries([
-    ...of('BUILD', machine),
-    ...of('TARGET', asked === '' ? machine : parsePlatform(asked, machine)),
-  ])
 }
 
 async function credentialsFor(

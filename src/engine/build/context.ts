@@ -1,47 +1,25 @@
 /** Provides the files of a build. The client sends them, or they are fetched from an address. */
-import { createReadStream, createWriteStream } from 'node:fs'
+import { createReadStream, createWriteStream, lstatSync } from 'node:fs'
 import { chmod, copyFile, mkdtemp, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import { invalidArgument, notImplemented, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { extract, resolveWithin } from '../../runtime/layers/index.ts'
 import { readTextInRoot, removeWhere } from '../../runtime/tree/index.ts'
-import type { CacheFolders } from './cache-folders.ts'
-import type { ContextSource } from './contract.ts'
+import type { LoopbackAccess } from '../../runtime/registry/index.ts'
+import type { ContextFiles, NamedContext, NamedFiles } from './contract.ts'
 import { isArchive } from './copy.ts'
 import { keepSources } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
+import type { BuildParts } from './parts.ts'
 
-export interface ContextOptions {
-  readonly source: Readable | string | ContextSource
-  /** An empty folder for the context. */
-  readonly folder: string
-  /** Path of the Dockerfile in the context. */
-  readonly dockerfile: string
-  readonly openUrl: (url: string, signal: AbortSignal) => Promise<Readable>
-  /** Keeps contexts for the next build. */
-  readonly caches: CacheFolders
-  readonly scope?: string | undefined
-  readonly signal: AbortSignal
-}
+/** With `RUN --mount`, commands of any user must be able to read a context. */
+const FOLDER_MODE = 0o755
 
-export interface BuildContext {
-  /** Text of the Dockerfile. */
-  readonly dockerfile: string
-  /**
-   * Returns a folder that holds these paths of the context, or all of them. Each call may return a different folder.
-   */
-  files(paths?: readonly string[]): Promise<string>
-  /** Must be called before a folder of `files` is mounted in a container. No later build will then use the folder. */
-  expose(folder: string): void
-  /** Releases the folders after the build: other builds may then use them. */
-  close(): void
-}
-
-/** The cache folders that a build has taken, each with the function that releases it. */
-type KeptFolders = Map<string, () => void>
+/** Clients add a Dockerfile from outside the context under a name with this start. */
+export const ADDED_DOCKERFILE = '.dockerfile.'
 
 /** `--no-same-owner`: files of a context belong to root, unless a COPY sets another owner. */
 const EXTRACT_OPTIONS = [
@@ -51,88 +29,154 @@ const EXTRACT_OPTIONS = [
   '--warning=no-unknown-keyword',
 ]
 
-/**
- * Receives or fetches the context, and reads its Dockerfile.
- * @throws invalid-argument `bad-context`, `no-dockerfile`; resource-exhausted `no-space`
- */
-export async function receiveContext(options: ContextOptions): Promise<BuildContext> {
-  const { source, signal } = options
-  if (typeof source !== 'string' && 'receive' in source) {
-    const text = await source.dockerfile(await mkdtemp(`${options.folder}-`), signal)
-    const kept: KeptFolders = new Map()
-    const files = async (paths?: readonly string[]): Promise<string> => {
-      const folder = await folderFor(source, paths, options, kept)
-      keepSources(folder, await source.receive(folder, paths, signal))
-      return folder
-    }
-    const close = (): void => {
-      for (const release of kept.values()) release()
-      kept.clear()
-    }
-    const expose = (folder: string): void => {
-      if (kept.has(folder)) options.caches.retire(folder)
-    }
-    return { files, expose, close, dockerfile: checkedDockerfile(text, options.dockerfile) }
-  }
-  const { folder, dockerfile } = await fetchInto({ ...options, source })
-  const text = readDockerfile(folder, dockerfile)
-  await removeIgnored(folder, signal)
-  return { files: async () => folder, expose: () => undefined, close: () => undefined, dockerfile: text }
+/** Parses the address of a named context that is not the client's. @throws not-implemented `no-such-context` */
+export function parseContextAddress(name: string, address: string): NamedContext {
+  const [, reference] = /^docker-image:\/\/(.+)$/.exec(address) ?? []
+  if (reference !== undefined) return { kind: 'image', reference }
+  if (isRepository(address) || /^https?:\/\//.test(address)) return { kind: 'remote', url: address }
+  throw notImplemented(
+    'no-such-context',
+    `the context ${name} is not supported: ${address.split(':', 1)[0] ?? ''} (allowed: a folder, docker-image://, a URL, another target)`,
+  )
 }
 
-/**
- * Returns the cache folder for `source.key` and these paths, which may hold the files of an earlier build. If the key
- * is '', returns an empty folder that is removed after the build.
- */
-async function folderFor(
-  source: ContextSource,
-  paths: readonly string[] | undefined,
-  { folder: scratch, caches, scope, signal }: ContextOptions,
-  kept: KeptFolders,
-): Promise<string> {
-  // With `RUN --mount`, commands of any user must be able to read it.
-  const mode = 0o755
-  if (source.key === '') {
-    const folder = await mkdtemp(`${scratch}-`)
-    await chmod(folder, mode)
+/** The files of one build's contexts. After `close`, other builds may use its kept folders. */
+export class ContextFolders {
+  readonly #parts: BuildParts
+  /** Where an archive is unpacked. Other folders are created beside it. */
+  readonly #folder: string
+  /** Where the main context is, unless it is a `ContextSource`. */
+  #main: string
+  /** The cache folders that the build has taken, each with the function that releases it. */
+  readonly #kept = new Map<string, () => void>()
+
+  /** @param folder an empty folder */
+  constructor(parts: BuildParts, folder: string) {
+    this.#parts = parts
+    this.#folder = folder
+    this.#main = folder
+  }
+
+  /**
+   * Receives or fetches the main context, as far as that is needed to return the text of its Dockerfile.
+   * @throws invalid-argument `bad-context`, `no-dockerfile`; resource-exhausted `no-space`
+   */
+  async open(): Promise<string> {
+    const { request, signal } = this.#parts
+    const { context } = request
+    if (typeof context !== 'string' && 'receive' in context)
+      return checkedDockerfile(await context.dockerfile(await this.#newFolder(), signal), request.dockerfile)
+    const name = await this.#fetchMain(context)
+    const text = readDockerfile(this.#main, name)
+    await removeIgnored(this.#main, name, signal)
+    return text
+  }
+
+  /**
+   * Returns a folder that holds these paths of a context, or all of them. Each call may return a different folder.
+   * @param named undefined for the main context
+   */
+  async files(named: NamedFiles | undefined, paths: readonly string[] | undefined): Promise<string> {
+    if (named?.kind === 'files') return await this.#receive(named.source, paths)
+    if (named?.kind === 'packed') return this.#findPacked(named.folder)
+    if (named?.kind === 'remote') return await this.#fetchNamed(named.url)
+    const { context } = this.#parts.request
+    return typeof context !== 'string' && 'receive' in context ? await this.#receive(context, paths) : this.#main
+  }
+
+  /** Must be called before a folder of `files` is mounted in a container. No later build will then use the folder. */
+  expose(folder: string): void {
+    if (this.#kept.has(folder)) this.#parts.caches.retire(folder)
+  }
+
+  close(): void {
+    for (const release of this.#kept.values()) release()
+    this.#kept.clear()
+  }
+
+  async #newFolder(): Promise<string> {
+    const folder = await mkdtemp(`${this.#folder}-`)
+    await chmod(folder, FOLDER_MODE)
     return folder
   }
-  const id = `context ${source.key}${paths === undefined ? '' : ` ${JSON.stringify(paths)}`}`
-  const { folder, release } = await caches.take(
-    { id, scope, holds: 'context', sharing: 'private', mode, uid: 0, gid: 0 },
-    signal,
-  )
-  kept.set(folder, release)
-  return folder
+
+  async #receive(source: ContextFiles, paths: readonly string[] | undefined): Promise<string> {
+    const folder = await (source.key === '' ? this.#newFolder() : this.#takeKept(source.key, paths))
+    keepSources(folder, await source.receive(folder, paths, this.#parts.signal))
+    return folder
+  }
+
+  /** Returns the cache folder for a key and these paths, which may hold the files of an earlier build. */
+  async #takeKept(key: string, paths: readonly string[] | undefined): Promise<string> {
+    const { request, caches, signal } = this.#parts
+    const id = `context ${key}${paths === undefined ? '' : ` ${JSON.stringify(paths)}`}`
+    const scope = request.confinement?.scope
+    const { folder, release } = await caches.take(
+      { id, scope, holds: 'context', sharing: 'private', mode: FOLDER_MODE, uid: 0, gid: 0 },
+      signal,
+    )
+    this.#kept.set(folder, release)
+    return folder
+  }
+
+  #findPacked(path: string): string {
+    const folder = resolveWithin(this.#folder, path)
+    if (folder === undefined || !lstatSync(folder).isDirectory())
+      throw invalidArgument('bad-context', `the archive has no folder ${path}`)
+    return folder
+  }
+
+  async #fetchNamed(url: string): Promise<string> {
+    const { request, openUrl, signal } = this.#parts
+    const folder = await this.#newFolder()
+    // The user has chosen this address. For a release, that may be a deployer or a repository.
+    let loopback: LoopbackAccess = 'if-named'
+    if (request.confinement !== undefined) loopback = request.confinement.onlyPublicDownloads ? 'only-public' : 'never'
+    if (isRepository(url)) return await cloneRepository(url, folder, signal, loopback, { keepsGitFolder: true })
+    await saveTo(await openUrl(url, signal, loopback), join(folder, fileNameOf(url) ?? 'download'), signal)
+    return folder
+  }
+
+  /** @returns the path of the Dockerfile in the context */
+  async #fetchMain(source: Readable | string): Promise<string> {
+    const { request, signal } = this.#parts
+    if (typeof source !== 'string') {
+      await unpack(source, this.#folder, signal)
+      this.#main = this.#findPacked(request.contextFolder ?? '/')
+      return request.dockerfile
+    }
+    if (!isRepository(source)) return await this.#downloadMain(source)
+    const keepsGitFolder = /^(?:1|t|true)$/i.test(request.arguments['BUILDKIT_CONTEXT_KEEP_GIT_DIR'] ?? '')
+    this.#main = await cloneRepository(source, this.#folder, signal, 'if-named', { keepsGitFolder })
+    return request.dockerfile
+  }
+
+  async #downloadMain(url: string): Promise<string> {
+    const { openUrl, signal } = this.#parts
+    if (!/^https?:\/\//.test(url))
+      throw invalidArgument('bad-context', `remote context ${url} is neither a web address nor a git repository`)
+    const download = `${this.#folder}.download`
+    try {
+      await saveTo(await openUrl(url, signal), download, signal)
+      if (await isArchive(download)) return await this.#fetchMain(createReadStream(download))
+      // The address is a single Dockerfile, so there are no other files. As in Docker, the requested path is ignored.
+      await copyFile(download, join(this.#folder, 'Dockerfile'))
+      return 'Dockerfile'
+    } finally {
+      await rm(download, { force: true })
+    }
+  }
 }
 
-/** Fetches the context. @returns its folder, and the path of the Dockerfile in it */
-async function fetchInto({
-  source,
-  folder,
-  dockerfile,
-  openUrl,
-  signal,
-}: ContextOptions & { readonly source: Readable | string }): Promise<Pick<ContextOptions, 'folder' | 'dockerfile'>> {
-  if (typeof source !== 'string') {
-    await unpack(source, folder, signal)
-    return { folder, dockerfile }
-  }
-  if (isRepository(source)) return { folder: await cloneRepository(source, folder, signal, 'if-named'), dockerfile }
-  if (!/^https?:\/\//.test(source))
-    throw invalidArgument('bad-context', `remote context ${source} is neither a web address nor a git repository`)
-  const download = `${folder}.download`
+/** Returns the last part of an address's path, or undefined if it cannot be a file name. */
+export function fileNameOf(url: string): string | undefined {
+  const path = URL.parse(url)?.pathname ?? ''
   try {
-    await saveTo(await openUrl(source, signal), download, signal)
-    if (await isArchive(download)) {
-      await unpack(createReadStream(download), folder, signal)
-      return { folder, dockerfile }
-    }
-    // The address is a single Dockerfile, so there are no other files. As in Docker, the requested path is ignored.
-    await copyFile(download, join(folder, 'Dockerfile'))
-    return { folder, dockerfile: 'Dockerfile' }
-  } finally {
-    await rm(download, { force: true })
+    const name = basename(decodeURIComponent(path))
+    return ['', '.', '..'].includes(name) || name.includes('\0') ? undefined : name
+  } catch {
+    // An invalid escape sequence is kept as it is.
+    return basename(path)
   }
 }
 
@@ -175,8 +219,10 @@ function checkedDockerfile(text: string, name: string): string {
  * Removes the files that .dockerignore excludes. Clients already leave them out, except for the Dockerfile and
  * .dockerignore. If those two are excluded, COPY must not find them either.
  */
-async function removeIgnored(folder: string, signal: AbortSignal): Promise<void> {
-  const text = readTextInRoot(folder, '.dockerignore')
+async function removeIgnored(folder: string, dockerfile: string, signal: AbortSignal): Promise<void> {
+  const own = `${dockerfile}.dockerignore`
+  const listed = readTextInRoot(folder, resolveWithin(folder, own) === undefined ? '.dockerignore' : own)
+  const text = dockerfile.startsWith(ADDED_DOCKERFILE) ? [listed, dockerfile, own].join('\n') : listed
   if (text === '') return
   const rules = new IgnoreRules(text)
   await removeWhere(folder, (path) => {

@@ -13,13 +13,15 @@ export interface BuildRequest {
    * repository.
    */
   readonly context: Readable | string | ContextSource
+  /** The folder of an archive that is the context, if the archive also has named contexts. */
+  readonly contextFolder?: string
+  /** Each replaces the stage or image of its name, in `FROM` and `--from`. */
+  readonly contexts?: Readonly<Record<string, NamedContext>>
   /** Path of the Dockerfile in the context. */
   readonly dockerfile: string
   readonly tags: readonly string[]
   /** Name of the stage to build. '' for the last one. */
   readonly target: string
-  /** Runs every stage up to the target, as the classic builder does. BuildKit runs only those that the target needs. */
-  readonly allStages?: boolean
   /** Build arguments. null if the client's environment does not have the variable. */
   readonly arguments: Readonly<Record<string, string | null>>
   readonly labels: Readonly<Record<string, string>>
@@ -65,9 +67,26 @@ export interface BuildConfinement {
 /** Joins a connection to an SSH agent, until one of them ends. */
 export type SshAgent = (connection: Duplex, signal: AbortSignal) => Promise<void>
 
-export interface ContextSource {
+export type NamedContext = NamedImage | NamedFiles
+
+export type NamedImage =
+  | { readonly kind: 'image'; readonly reference: string }
+  /** The result of another build on this node. */
+  | { readonly kind: 'built'; readonly imageId: string }
+
+export type NamedFiles =
+  | { readonly kind: 'files'; readonly source: ContextFiles }
+  /** A git repository, or one file on the web. */
+  | { readonly kind: 'remote'; readonly url: string }
+  /** A folder of the archive that has the main context. */
+  | { readonly kind: 'packed'; readonly folder: string }
+
+export interface ContextSource extends ContextFiles {
   /** Returns the text of the Dockerfile. @param scratch an empty folder */
   dockerfile(scratch: string, signal: AbortSignal): Promise<string>
+}
+
+export interface ContextFiles {
   /**
    * Identifies the client's folder, the same in each build. '' if unknown: then no files are kept for the next build.
    */

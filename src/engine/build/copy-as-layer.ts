@@ -19,6 +19,7 @@ import {
 } from '../../runtime/tree/index.ts'
 import { openDestination, type CopyInstructionOptions } from './copy.ts'
 import type { Gathered } from './gather.ts'
+import { ROOT } from './owner.ts'
 
 /** For fewer entries, the gain would not be worth the start of tar. */
 const MANY_ENTRIES = 200
@@ -70,7 +71,7 @@ async function* copiesOf(
   folder: string,
   names: ReadonlySet<string>,
   prefix: string,
-  { owner, mode }: CopyInstructionOptions,
+  { owner = ROOT, keepsOwners, mode }: CopyInstructionOptions,
 ): AsyncGenerator<TreeEntry> {
   const root = openSync(folder, OPEN_FOLDER)
   const isNamed = (path: string): boolean => names.has(path.slice(prefix.length))
@@ -78,8 +79,8 @@ async function* copiesOf(
     for await (const entry of entriesBelow(root, prefix, (_, path) => isNamed(path))) {
       if (!isNamed(entry.path)) continue
       const { stats } = entry
-      Object.assign(stats, owner)
-      if (mode !== '' && !stats.isSymbolicLink()) stats.mode = (stats.mode & ~0o7777) | Number.parseInt(mode, 8)
+      if (!keepsOwners) Object.assign(stats, owner)
+      if (mode !== undefined && !stats.isSymbolicLink()) stats.mode = (stats.mode & ~0o7777) | mode(stats.mode)
       yield entry
     }
   } finally {

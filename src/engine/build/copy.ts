@@ -5,28 +5,36 @@
 import { closeSync, createReadStream, openSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { hasCode, invalidArgument, messageOf, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
-import { decompress, extract, TarParser } from '../../runtime/layers/index.ts'
+import { hasCode, invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import type { ModeChange } from '../../shared/dockerfile/index.ts'
+import { decompress, extract, extractInto, TarParser } from '../../runtime/layers/index.ts'
 import {
   copyEntry,
   copyTree,
   OPEN_FOLDER,
   openNewFolder,
-  readTextInRoot,
+  openInRoot,
+  resolveInRoot,
   statInRoot,
+  toBytes,
   withRoot,
   type CopyOptions as TreeCopyOptions,
   type Owner,
 } from '../../runtime/tree/index.ts'
 import type { CopySource } from './files.ts'
+import { ROOT } from './owner.ts'
 
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
   readonly instruction: string
-  /** Undefined keeps the owner of each file. */
+  /** That of `--chown`. New folders on the way to the destination get it too. */
   readonly owner: Owner | undefined
-  /** Octal. '' keeps the mode of each file. */
-  readonly mode: string
+  /** Whether the files keep their owners. Otherwise they belong to `owner`, or to root. */
+  readonly keepsOwners: boolean
+  /** Undefined keeps the mode of each file. */
+  readonly mode: ModeChange | undefined
+  /** A folder that is removed after the build. */
+  readonly scratch: string
   readonly signal: AbortSignal
 }
 
@@ -51,27 +59,53 @@ export async function copyInto(
   destination: string,
   options: CopyInstructionOptions,
 ): Promise<void> {
-  const isFolder = withRoot(tree, (root) => statInRoot(root, destination)?.isDirectory() === true)
+  const path = withRoot(tree, (root) => resolveInRoot(root, destination))
+  const isFolder = withRoot(tree, (root) => statInRoot(root, path)?.isDirectory() === true)
   const isInto = source.isFolder || destination.endsWith('/') || isFolder
   const [name = ''] = source.names
-  await withFolders(source.folder, tree, isInto ? destination : dirname(destination), options, async (from, to) => {
+  await withFolders(source.folder, tree, isInto ? path : dirname(path), options, async (from, to) => {
     if (source.isFolder) await copyTree(from, to, { ...attributesOf(options), only: source.names })
-    else await copyEntry(from, name, to, isInto ? source.name : basename(destination), attributesOf(options))
+    else await copyEntry(from, name, to, isInto ? source.name : basename(path), attributesOf(options))
   })
 }
 
 /**
- * Unpacks an archive into a folder of the tree, with the owners from the archive. It is first unpacked into an empty
- * folder, because tar would follow the image's links.
+ * Unpacks an archive into a folder of the tree, with the owners and modes from the archive.
+ * @throws invalid-argument `copy-failed`, `bad-archive`; resource-exhausted `no-space`
  */
 export async function unpackInto(
   tree: string,
   archive: string,
   destination: string,
-  scratch: string,
   options: CopyInstructionOptions,
 ): Promise<void> {
-  const staging = await mkdtemp(join(scratch, 'archive-'))
+  closeSync(openDestination(tree, destination, options))
+  const openPath = (path: string): number =>
+    withRoot(tree, (root) => openInRoot(root, Buffer.from(path, 'latin1'), OPEN_FOLDER))
+  const source = createReadStream(archive)
+  try {
+    const asInArchive = { owner: (owner: Owner) => owner, noOverwriteDirNonDir: false, signal: options.signal }
+    await extractInto(source, openPath, toBytes(destination), asInArchive)
+  } catch (cause) {
+    const needsTar = hasCode(cause, 'bad-archive') || ['ENOENT', 'ENOTDIR'].includes(systemErrorCode(cause) ?? '')
+    if (!needsTar) throw toCopyError(options, cause)
+    await unpackWithTar(tree, archive, destination, options)
+  } finally {
+    source.destroy()
+  }
+}
+
+/**
+ * Unpacks what `extractInto` cannot: sparse files, and files whose parent is no folder in the image. tar would follow the
+ * image's links, so it writes to an empty folder.
+ */
+async function unpackWithTar(
+  tree: string,
+  archive: string,
+  destination: string,
+  options: CopyInstructionOptions,
+): Promise<void> {
+  const staging = await mkdtemp(join(options.scratch, 'archive-'))
   await extract({
     archive: createReadStream(archive),
     folder: staging,
@@ -80,15 +114,15 @@ export async function unpackInto(
     signal: options.signal,
   })
   await withFolders(staging, tree, destination, options, (from, to) =>
-    copyTree(from, to, attributesOf({ ...options, owner: undefined })),
+    copyTree(from, to, { signal: options.signal }),
   )
 }
 
-function attributesOf({ owner, mode, signal }: CopyInstructionOptions): TreeCopyOptions {
+function attributesOf({ owner = ROOT, keepsOwners, mode, signal }: CopyInstructionOptions): TreeCopyOptions {
   return {
     signal,
-    ...(owner === undefined ? {} : { owner: () => owner }),
-    ...(mode === '' ? {} : { mode: Number.parseInt(mode, 8) }),
+    ...(keepsOwners ? {} : { owner: () => owner }),
+    ...(mode === undefined ? {} : { mode }),
   }
 }
 
@@ -106,7 +140,7 @@ async function withFolders(
   try {
     await copy(from, to)
   } catch (cause) {
-    throw cause instanceof Error && 'syscall' in cause ? failed(options, cause.message, cause) : cause
+    throw toCopyError(options, cause)
   }
 }
 
@@ -115,15 +149,19 @@ async function withFolders(
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
-export function openDestination(tree: string, destination: string, options: CopyInstructionOptions): number {
+export function openDestination(tree: string, destination: string, options: Pick<CopyInstructionOptions, 'instruction' | 'owner'>): number {
   try {
-    return withRoot(tree, (root) => openNewFolder(root, destination, options.owner))
+    return withRoot(tree, (root) => openNewFolder(root, resolveInRoot(root, destination), options.owner))
   } catch (cause) {
     throw failed(options, `${destination} is not a directory`, cause)
   }
 }
 
-function failed({ instruction }: CopyInstructionOptions, why: string, cause: unknown): Error {
+function toCopyError(options: CopyInstructionOptions, cause: unknown): unknown {
+  return cause instanceof Error && 'syscall' in cause ? failed(options, cause.message, cause) : cause
+}
+
+function failed({ instruction }: Pick<CopyInstructionOptions, 'instruction'>, why: string, cause: unknown): Error {
   return systemErrorCode(cause) === 'ENOSPC'
     ? resourceExhausted('no-space', `${instruction} failed: no space left on device`, { cause })
     : invalidArgument('copy-failed', `${instruction} failed: ${why}`, { cause })
@@ -146,36 +184,4 @@ export async function isArchive(path: string): Promise<boolean> {
   } finally {
     source.destroy()
   }
-}
-
-/**
- * Parses `user[:group]`: numbers, or names from the tree's own files. If the group is missing, it is the one with the
- * same name as the user, or else the same number.
- */
-export function resolveOwner(tree: string, text: string): Owner {
-  if (text === '') return { uid: 0, gid: 0 }
-  const [user = '', group] = text.split(':')
-  try {
-    const uid = parseId(tree, 'user', user)
-    if (group !== undefined) return { uid, gid: parseId(tree, 'group', group) }
-    return { uid, gid: /^\d+$/.test(user) ? uid : (entryOf(tree, 'group', user) ?? uid) }
-  } catch (error) {
-    throw invalidArgument('bad-owner', `unable to convert uid/gid chown string to host mapping: ${messageOf(error)}`)
-  }
-}
-
-function parseId(tree: string, kind: 'user' | 'group', name: string): number {
-  const id = /^\d+$/.test(name) ? Number(name) : entryOf(tree, kind, name)
-  if (id === undefined)
-    throw new Error(`can't find ${kind === 'user' ? 'uid' : 'gid'} for ${kind} ${name}: no such ${kind}: ${name}`)
-  return id
-}
-
-/** Returns the third field of a line of /etc/passwd or /etc/group. */
-function entryOf(tree: string, kind: 'user' | 'group', name: string): number | undefined {
-  const lines = readTextInRoot(tree, kind === 'user' ? '/etc/passwd' : '/etc/group')
-    .split('\n')
-    .map((line) => line.split(':'))
-  const id = lines.find(([entry]) => entry === name)?.[2]
-  return id === undefined || !/^\d+$/.test(id) ? undefined : Number(id)
 }

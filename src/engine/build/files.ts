@@ -2,21 +2,24 @@
 import { createHash, hash } from 'node:crypto'
 import { closeSync, lstatSync, openSync, readlinkSync, type Stats } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { basename, dirname, join, relative } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../../shared/base/allowance.ts'
+import { splitCleanPath } from '../../shared/base/clean-path.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { Glob } from '../../shared/base/glob.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import {
   ENTRIES_AT_ONCE,
+  entriesBelow,
   keptAttributes,
+  OPEN_FOLDER,
   OPEN_PATH,
   readAt,
   readIdentity,
   toBytes,
-  walk,
+  toText,
 } from '../../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */
@@ -44,8 +47,8 @@ export interface SourceOptions {
   readonly parents: boolean
   /** Include owners in the hash. Needed if the copy keeps them. */
   readonly owners: boolean
-  /** Include extended attributes, such as capabilities, in the hash. Only files of images have them. */
-  readonly attributes: boolean
+  /** Whether the tree is an image's. Then pipes and extended attributes, such as capabilities, are copied too. */
+  readonly isImage: boolean
   /** Include what a mount shows and a copy leaves out: the folder's own attributes, pipes and devices. */
   readonly isMount?: boolean
   readonly signal: AbortSignal
@@ -62,7 +65,7 @@ const ENTRY_BYTES = 300
 
 const kept = new Map<string, { readonly version: string; readonly sources: Map<string, CopySource>; names: number }>()
 
-/** Lets `findSources` reuse its results for a context, until this is called with another version of it. */
+/** Lets a `Search` reuse its results for a context, until this is called with another version of it. */
 export function keepSources(root: string, version: string): void {
   const before = kept.get(root)
   kept.delete(root)
@@ -70,45 +73,41 @@ export function keepSources(root: string, version: string): void {
   for (const oldest of [...kept.keys()].slice(0, -KEPT_CONTEXTS)) kept.delete(oldest)
 }
 
-/**
- * Finds all files that match the patterns.
- * @param root a tree that nobody changes during the call.
- * @throws invalid-argument `no-such-source`, with Docker's message
- */
-export async function findSources(
-  root: string,
-  patterns: readonly string[],
-  options: SourceOptions,
-): Promise<readonly CopySource[]> {
-  const search = new Search(root, options)
-  const sources: CopySource[] = []
-  for (const pattern of patterns)
-    for (const path of await search.matching(pattern)) sources.push(await search.sourceAt(path))
-  if (sources.length === 0)
-    throw invalidArgument('no-such-source', `${options.instruction} failed: no source files were specified`)
-  return sources
+/** Finds one file or folder by its name, which is not a pattern. @throws invalid-argument `no-such-source` */
+export function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
+  return new Search(root, options).sourceAt(clean(path))
 }
 
-/** Finds one file or folder by its name, which is not a pattern. Otherwise like `findSources`. */
-export function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
-  return new Search(root, options).sourceAt(splitPath(path, options.instruction).join('/'))
-}
+/** Returns the error for a path that does not exist, with Docker's message. */
+export const missingSource = (instruction: string, path: string): Error =>
+  invalidArgument(
+    'no-such-source',
+    `${instruction} failed: file not found in build context or excluded by .dockerignore: stat ${path}: file does not exist`,
+  )
+
+const clean = (path: string): string => splitCleanPath(path).join('/')
+const isPattern = (path: string): boolean => /[*?[]/.test(path)
 
 interface Entry {
   readonly name: string
   readonly stats: Stats
   /** Identifies a file that has several hard links. */
   readonly identity?: string
+  /** A folder that is not copied itself, but is created if its content needs it. */
+  readonly isOnlyParent?: true
 }
 
 /** Finds the files of one instruction. Its memory is limited: with links, a small tree can have any number of paths. */
-class Search {
+export class Search {
+  /** A folder in which a pattern was to be matched, but which does not exist. */
+  missingFolder: string | undefined
   readonly #root: string
   readonly #options: SourceOptions
   readonly #rules: IgnoreRules
   readonly #memory: Allowance
   #steps = 0
 
+  /** @param root a tree that nobody changes meanwhile */
   constructor(root: string, options: SourceOptions) {
     this.#root = root
     this.#options = options
@@ -118,23 +117,49 @@ class Search {
     )
   }
 
-  /** Returns the matching paths, sorted and without a leading slash. */
-  async matching(pattern: string): Promise<readonly string[]> {
-    const parts = splitPath(pattern, this.#options.instruction)
-    if (!/[*?[]/.test(pattern)) return [parts.join('/')]
-    let found: readonly string[] = ['']
-    for (const part of parts) if (found.length > 0) found = await this.#matchingIn(found, part)
+  /** Returns the sources that a word of the instruction names. @throws invalid-argument `no-such-source` */
+  async find(word: string): Promise<readonly CopySource[]> {
+    if (this.#options.parents) return await this.#findWithParents(word)
+    const sources: CopySource[] = []
+    for (const path of await this.#matching(word)) {
+      const source = await this.sourceAt(path)
+      if (source.isFolder || !isPattern(word) || !this.#rules.excludes(source.name)) sources.push(source)
+    }
+    return sources
+  }
+
+  /** With `--parents`, the source is the folder before `/./`, or the root. The rest selects paths in it. */
+  async #findWithParents(word: string): Promise<readonly CopySource[]> {
+    if (!isPattern(word) && resolveWithin(this.#root, clean(word)) === undefined)
+      throw missingSource(this.#options.instruction, clean(word))
+    const pivot = Math.max(0, word.indexOf('/./'))
+    const sources: CopySource[] = []
+    for (const folder of await this.#matching(word.slice(0, pivot)))
+      sources.push(await this.sourceAt(folder, clean(word.slice(pivot))))
+    return sources
+  }
+
+  /** Returns the matching paths, sorted and without a leading slash. Links are followed only before the first wildcard. */
+  async #matching(pattern: string): Promise<readonly string[]> {
+    const parts = splitCleanPath(pattern)
+    const firstWild = parts.findIndex(isPattern)
+    if (firstWild === -1) return [parts.join('/')]
+    const start = parts.slice(0, firstWild).join('/')
+    if (resolveWithin(this.#root, start) === undefined) this.missingFolder = start
+    let found: readonly string[] = [start]
+    for (let at = firstWild; at < parts.length && found.length > 0; at += 1)
+      found = await this.#matchingIn(found, parts[at] ?? '', at < parts.length - 1)
     return found
   }
 
-  async #matchingIn(folders: readonly string[], part: string): Promise<readonly string[]> {
-    const glob = /[*?[\\]/.test(part) ? new Glob(part) : undefined
+  async #matchingIn(folders: readonly string[], part: string, onlyFolders: boolean): Promise<readonly string[]> {
+    const glob = new Glob(part, { folders: true })
     const found: string[] = []
     for (const folder of folders) {
-      for (const name of glob === undefined ? [part] : await namesIn(this.#root, folder)) {
+      for (const name of await namesIn(this.#root, folder, onlyFolders)) {
         await this.#letOthersRun()
+        if (!glob.matches(name)) continue
         const path = join(folder, name)
-        if (!(glob?.matches(name) ?? resolveWithin(this.#root, path) !== undefined)) continue
         this.#memory.spend(ENTRY_BYTES + path.length)
         found.push(path)
       }
@@ -142,12 +167,13 @@ class Search {
     return found
   }
 
-  async sourceAt(path: string): Promise<CopySource> {
+  /** @param selected a pattern for the wanted paths in a folder; '' for all */
+  async sourceAt(path: string, selected = ''): Promise<CopySource> {
     await this.#letOthersRun()
-    const { excluded, parents, owners, isMount } = this.#options
+    const { excluded, owners, isMount } = this.#options
     const context = kept.get(this.#root)
-    const key = hash('sha256', JSON.stringify([path, excluded, parents, owners, isMount]))
-    const source = context?.sources.get(key) ?? (await this.#read(path))
+    const key = hash('sha256', JSON.stringify([path, excluded, selected, owners, isMount]))
+    const source = context?.sources.get(key) ?? (await this.#read(path, selected))
     if (context?.sources.has(key) === false && context.names + source.names.length < KEPT_NAMES) {
       context.sources.set(key, source)
       context.names += source.names.length + 1
@@ -155,50 +181,49 @@ class Search {
     return source
   }
 
-  async #read(path: string): Promise<CopySource> {
+  async #read(path: string, selected: string): Promise<CopySource> {
     const options = this.#options
     const real = resolveWithin(this.#root, path)
-    if (real === undefined)
-      throw invalidArgument(
-        'no-such-source',
-        `${options.instruction} failed: file not found in build context or excluded by .dockerignore: stat ${path}: file does not exist`,
-      )
+    if (real === undefined) throw missingSource(options.instruction, path)
     const stats = lstatSync(real)
     const isFolder = stats.isDirectory()
     if (!isFolder && !stats.isFile())
       throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
     this.#memory.spend(ENTRY_BYTES + real.length)
-    if (options.parents) return await this.#withParents(relative(this.#root, real), isFolder)
     const own = options.isMount === true ? [{ name: '.', stats }] : []
-    if (isFolder) return await folderSource(real, [...own, ...(await this.#entriesIn(real, ''))], options)
+    if (isFolder) return await folderSource(real, [...own, ...(await this.#entriesIn(real, selected))], options)
     const name = basename(path)
     const described = await describe(Buffer.from(real), { name, stats }, options)
     return { folder: dirname(real), names: [basename(real)], isFolder, name, hash: hash('sha256', described) }
   }
 
-  async #withParents(path: string, isFolder: boolean): Promise<CopySource> {
-    const above: Entry[] = []
-    for (let name = path; name !== '.'; name = dirname(name)) {
-      await this.#letOthersRun()
-      this.#memory.spend(ENTRY_BYTES + name.length)
-      above.unshift({ name: toBytes(name), stats: lstatSync(join(this.#root, name)) })
+  async #entriesIn(folder: string, selected: string): Promise<readonly Entry[]> {
+    const others = new IgnoreRules(selected === '' ? '' : `**\n!${selected}`)
+    const enters = (_: Stats, name: string): boolean =>
+      [others, this.#rules].every((rules) => !rules.excludes(toText(name)) || rules.mayKeepBelow(toText(name)))
+    const entries: Entry[] = []
+    /** The folders around the current entry that are left out so far. */
+    const around: Entry[] = []
+    using opened = new DisposableStack()
+    const root = opened.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+    for await (const { path: name, stats, fd } of entriesBelow(root, '', enters)) {
+      this.#options.signal.throwIfAborted()
+      if (!this.#isCopied(stats)) continue
+      around.length = around.findLastIndex((parent) => name.startsWith(`${parent.name}/`)) + 1
+      if (others.excludes(toText(name)) || this.#rules.excludes(toText(name))) {
+        if (stats.isDirectory()) around.push({ name, stats, isOnlyParent: true })
+        continue
+      }
+      this.#memory.spend((around.length + 1) * (ENTRY_BYTES + name.length))
+      entries.push(...around.splice(0))
+      entries.push({ name, stats, ...(stats.isFile() && stats.nlink > 1 ? { identity: readIdentity(fd) } : {}) })
     }
-    const below = isFolder ? await this.#entriesIn(this.#root, path) : []
-    // Files also count as a folder here, because their parent folders are copied with them.
-    return await folderSource(this.#root, [...above, ...below], this.#options)
+    return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  async #entriesIn(root: string, path: string): Promise<readonly Entry[]> {
-    const entries: Entry[] = []
-    await walk(join(root, path), (found, stats, entry) => {
-      this.#options.signal.throwIfAborted()
-      const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
-      if (!(isCopied || this.#options.isMount === true) || this.#rules.excludes(found.slice(1))) return
-      const name = path === '' ? entry.path.slice(1) : toBytes(path) + entry.path
-      this.#memory.spend(ENTRY_BYTES + name.length)
-      entries.push({ name, stats, ...(stats.isFile() && stats.nlink > 1 ? { identity: readIdentity(entry.fd) } : {}) })
-    })
-    return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
+  #isCopied(stats: Stats): boolean {
+    const { isMount = false, isImage } = this.#options
+    return stats.isFile() || stats.isDirectory() || stats.isSymbolicLink() || isMount || (isImage && stats.isFIFO())
   }
 
   async #letOthersRun(): Promise<void> {
@@ -208,23 +233,11 @@ class Search {
   }
 }
 
-function splitPath(pattern: string, instruction: string): readonly string[] {
-  const parts: string[] = []
-  for (const part of pattern.split('/')) {
-    if (part === '' || part === '.') continue
-    if (part !== '..') parts.push(part)
-    else if (parts.pop() === undefined && !pattern.startsWith('/'))
-      throw invalidArgument(
-        'no-such-source',
-        `${instruction} failed: forbidden path outside the build context: ${pattern} ()`,
-      )
-  }
-  return parts
-}
-
-async function namesIn(root: string, path: string): Promise<readonly string[]> {
+async function namesIn(root: string, path: string, onlyFolders: boolean): Promise<readonly string[]> {
   const folder = resolveWithin(root, path)
-  return folder !== undefined && lstatSync(folder).isDirectory() ? (await readdir(folder)).sort() : []
+  if (folder === undefined || !lstatSync(folder).isDirectory()) return []
+  const entries = await readdir(folder, { withFileTypes: true })
+  return entries.flatMap((entry) => (onlyFolders && !entry.isDirectory() ? [] : [entry.name])).sort()
 }
 
 async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<CopySource> {
@@ -238,7 +251,8 @@ async function folderSource(folder: string, entries: readonly Entry[], options: 
     all.update((await Promise.all(described)).join(''))
   }
   for (const link of hardLinks(entries)) all.update(JSON.stringify(link))
-  return { folder, names: entries.map(({ name }) => name), isFolder: true, name: '', hash: all.digest('hex') }
+  const names = entries.filter(({ isOnlyParent }) => isOnlyParent !== true).map(({ name }) => name)
+  return { folder, names, isFolder: true, name: '', hash: all.digest('hex') }
 }
 
 /** Yields each further name of a file, together with its first name. A copy keeps these links. */
@@ -253,15 +267,16 @@ function* hardLinks(entries: readonly Entry[]): Generator<readonly [string, stri
 }
 
 /** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
-async function describe(path: Buffer, { name, stats }: Entry, options: SourceOptions): Promise<string> {
+async function describe(path: Buffer, { name, stats, isOnlyParent }: Entry, options: SourceOptions): Promise<string> {
   const isLink = stats.isSymbolicLink()
   return JSON.stringify([
     name,
+    isOnlyParent,
     stats.mode,
     options.owners ? [stats.uid, stats.gid] : [],
     isLink ? readlinkSync(path, 'latin1') : '',
     stats.isFile() ? await computeChecksum(path, stats, options.signal) : stats.rdev,
-    ...(options.attributes && !isLink ? attributesAt(path) : []),
+    ...(options.isImage && !isLink ? attributesAt(path) : []),
   ])
 }
 

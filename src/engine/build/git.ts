@@ -10,19 +10,25 @@ import { EssaimError, failedPrecondition, hasCode, invalidArgument } from '../..
 import { runProgram } from '../../shared/base/program.ts'
 import type { LoopbackAccess } from '../../runtime/registry/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
-import { withGit } from './git-sandbox.ts'
+import { withGit, type Git, type GitSandbox } from './git-sandbox.ts'
 
 /** Time limit for each call of git. */
 const GIT_TIMEOUT_MS = 10 * 60_000
 
 export function isRepository(text: string): boolean {
-  return /^(?:git:\/\/|ssh:\/\/|git@|github\.com\/)/.test(text) || /^https?:\/\/[^#]+\.git(?:#|$)/.test(text)
+  return /^(?:git:\/\/|ssh:\/\/|git@|github\.com\/)/.test(text) || /^https?:\/\/[^#]+\.git(?:[#?]|$)/.test(text)
+}
+
+export interface CloneOptions {
+  readonly keepsGitFolder?: boolean
+  /** The clone fails unless the id of its commit starts with this. */
+  readonly commit?: string
 }
 
 /**
  * Clones a repository and its submodules into an empty folder.
  * @returns the requested subfolder
- * @throws failed-precondition `git-missing`; invalid-argument `bad-context`; permission-denied `link-local-address`,
+ * @throws failed-precondition `git-missing`; invalid-argument `bad-context`, `wrong-digest`; permission-denied `link-local-address`,
  * `loopback-address`
  */
 export async function cloneRepository(
@@ -30,6 +36,7 @@ export async function cloneRepository(
   folder: string,
   signal: AbortSignal,
   loopback: LoopbackAccess,
+  options: CloneOptions = {},
 ): Promise<string> {
   const [address = '', fragment = ''] = text.split('#', 2)
   const [reference = '', subfolder = ''] = fragment.split(':', 2)
@@ -39,10 +46,12 @@ export async function cloneRepository(
       'bad-context',
       `cannot fetch ${address}: a build has no keys for SSH; use https://, or send the files as the context`,
     )
+  if (address.includes('.git?'))
+    throw invalidArgument('bad-context', 'a query in the address of a repository is not supported: use #BRANCH:FOLDER')
   const url = address.startsWith('github.com/') ? `https://${address}` : address
-  await checkOut(url, reference === '' ? 'HEAD' : reference, folder, signal, loopback)
+  await checkOut(url, reference === '' ? 'HEAD' : reference, { folder, signal, loopback }, options)
   await runProgram('chown', ['--recursive', '--no-dereference', '0:0', folder], { timeoutMs: GIT_TIMEOUT_MS, signal })
-  await rm(join(folder, '.git'), { recursive: true, force: true })
+  if (options.keepsGitFolder !== true) await rm(join(folder, '.git'), { recursive: true, force: true })
   const found = resolveWithin(folder, subfolder)
   if (found === undefined || !lstatSync(found).isDirectory())
     throw invalidArgument('bad-context', `there is no folder ${subfolder} in ${url}`)
@@ -52,22 +61,23 @@ export async function cloneRepository(
 async function checkOut(
   url: string,
   reference: string,
-  folder: string,
-  signal: AbortSignal,
-  loopback: LoopbackAccess,
+  sandbox: Pick<GitSandbox, 'folder' | 'signal' | 'loopback'>,
+  { keepsGitFolder = false, commit = '' }: CloneOptions,
 ): Promise<void> {
   // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not that of a `git:` one.
   const host = URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? ''
   // Only network protocols are allowed, also for submodules.
   const env = { GIT_ALLOW_PROTOCOL: 'http:https:git' }
   try {
-    await withGit({ folder, host, loopback, env, signal, timeoutMs: GIT_TIMEOUT_MS }, async (git) => {
+    await withGit({ ...sandbox, host, env, timeoutMs: GIT_TIMEOUT_MS }, async (git) => {
       await git('init', '--quiet')
       // Submodules may have addresses relative to this one.
       await git('remote', 'add', 'origin', url)
       await git('fetch', '--quiet', '--depth', '1', '--no-tags', 'origin', reference)
       await git('checkout', '--quiet', 'FETCH_HEAD')
+      if (commit !== '') await checkCommit(git, commit)
       await git('submodule', '--quiet', 'update', '--init', '--recursive', '--depth', '1')
+      if (keepsGitFolder) await forgetLogin(git, url)
     })
   } catch (error) {
     if (hasCode(error, 'git-missing'))
@@ -77,4 +87,16 @@ async function checkOut(
     if (!(error instanceof EssaimError) || error.code !== 'git-failed') throw error
     throw invalidArgument('bad-context', `unable to prepare context: ${error.message}`, { cause: error })
   }
+}
+
+async function checkCommit(git: Git, wanted: string): Promise<void> {
+  const found = (await git('rev-parse', 'HEAD')).trim()
+  if (!found.startsWith(wanted))
+    throw invalidArgument('wrong-digest', `expected checksum to match ${wanted}, got ${found}`)
+}
+
+/** Removes the user and password of the address from `.git`, which goes into an image. */
+async function forgetLogin(git: Git, url: string): Promise<void> {
+  await git('remote', 'set-url', 'origin', url.replace(/\/\/[^/]*@/, '//'))
+  await git('submodule', '--quiet', 'sync', '--recursive')
 }

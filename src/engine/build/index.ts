@@ -1,5 +1,5 @@
 /**
- * Builds images from Dockerfiles, like Docker's classic builder.
+ * Builds images from Dockerfiles, with the meaning that BuildKit gives them.
  *
  * Guarantees: each finished step is a complete image. A build that fails, is cancelled or is killed leaves only
  * finished steps. It may also leave the container of a failed command, if the user wants to inspect it. The cache of
@@ -23,7 +23,6 @@ import { CacheFolders } from './cache-folders.ts'
 import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
 import type { BuildReporter } from './reporter.ts'
 
-export { listSourceImages } from './build.ts'
 export type * from './contract.ts'
 export type * from './reporter.ts'
 

@@ -1,4 +1,6 @@
 /** The inputs of a build: the services of the node, the client's request, and a temporary folder. */
+import type { Allowance } from '../../shared/base/allowance.ts'
+import type { BuildArguments, Escape } from '../../shared/dockerfile/index.ts'
 import type { ContainerEngine } from '../contract.ts'
 import type { BuildImages } from '../../runtime/image/build-steps.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
@@ -22,6 +24,20 @@ export interface BuildParts extends BuildServices {
   /** Ids of images that must not be removed during the build. */
   readonly holds: Set<string>
   readonly openUrl: ImageService['openUrl']
+}
+
+/** What a stage needs from its build. */
+export interface StageParts extends BuildParts {
+  readonly escape: Escape
+  readonly arguments: BuildArguments
+  /** Returns the tree of what `--from` names. '' means the main context. The tree stays until the build ends. */
+  readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
+  /** Returns whether that tree is of an image. Only its files have owners and extended attributes. */
+  readonly isImage: (from: string) => boolean
+  /** A folder that is removed after the build. */
+  readonly scratch: string
+  /** Limits the memory that the configs of new images take, in bytes. */
+  readonly configs: Allowance
 }
 
 export interface BuildRun {

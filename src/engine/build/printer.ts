@@ -4,7 +4,7 @@
 import { StringDecoder } from 'node:string_decoder'
 import { shortId } from '../../shared/base/ids.ts'
 import type { ProgressMessage } from '../../shared/api-types/images.ts'
-import type { Instruction } from '../../runtime/dockerfile/index.ts'
+import type { Instruction } from '../../shared/dockerfile/index.ts'
 import type { BuildReporter } from './reporter.ts'
 
 const RED = '\u001B[91m'

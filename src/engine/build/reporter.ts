@@ -3,7 +3,7 @@
  * buildx.
  */
 import type { ProgressMessage } from '../../shared/api-types/images.ts'
-import type { Instruction } from '../../runtime/dockerfile/index.ts'
+import type { Instruction } from '../../shared/dockerfile/index.ts'
 
 /** Methods that return a promise resolve when the client can take more. */
 export interface BuildReporter {

@@ -1,43 +1,34 @@
-/** Prepares the mounts of `RUN --mount`. Afterwards it removes their mount points, which must not stay in the image. */
-import { closeSync, lstatSync, rmdirSync, unlinkSync, chmodSync, chownSync, mkdtempSync, openSync } from 'node:fs'
-import { posix, join } from 'node:path'
+/** Prepares the mounts of `RUN --mount`. */
+import { isUtf8 } from 'node:buffer'
+import { closeSync, lstatSync, chmodSync, chownSync, mkdtempSync, openSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Mount } from '../../shared/api-types/containers.ts'
 import type { MemoryFile } from '../contract.ts'
-import type { RunMount } from '../../runtime/dockerfile/index.ts'
-import type { BuildImages } from '../../runtime/image/index.ts'
+import type { RunMount } from '../../shared/dockerfile/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
-import { OPEN_FOLDER, openInRoot, withRoot } from '../../runtime/tree/index.ts'
-import { invalidArgument, notImplemented } from '../../shared/base/errors.ts'
-import type { CacheFolders } from './cache-folders.ts'
+import { OPEN_FOLDER } from '../../runtime/tree/index.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
+import type { CacheRequest } from './cache-folders.ts'
 import type { BuildRequest, SshAgent } from './contract.ts'
+import type { StageParts } from './parts.ts'
 
-export interface MountParts {
-  readonly request: BuildRequest
-  readonly images: BuildImages
-  readonly caches: CacheFolders
-  /** Returns the tree of a stage or an image. '' means the context. */
-  readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
-  /** A folder that is removed after the build. */
-  readonly scratch: string
-  readonly signal: AbortSignal
-}
-
-export interface PreparedMounts {
+export interface PreparedMounts extends Disposable {
   readonly mounts: readonly Mount[]
   readonly memoryFiles: readonly MemoryFile[]
   /** Path of the first SSH agent in the container. */
   readonly agentSocket: string | undefined
-  release(): void
+  /** Secrets as `NAME=value`. */
+  readonly secretEnv: readonly string[]
 }
 
 /**
  * Prepares mounts and secrets.
- * @throws invalid-argument `no-such-source`, `no-such-secret`, `no-such-agent`; not-implemented `needs-session`; the
+ * @throws invalid-argument `no-such-source`, `no-such-secret`, `no-such-agent`, `bad-secret`; the
  * signal's reason if aborted while waiting for a cache
  */
-export async function prepareMounts(requests: readonly RunMount[], parts: MountParts): Promise<PreparedMounts> {
+export async function prepareMounts(requests: readonly RunMount[], parts: StageParts): Promise<PreparedMounts> {
   const releases: (() => void)[] = []
   const release = (): void => {
     for (const each of releases.splice(0).reverse()) each()
@@ -45,14 +36,24 @@ export async function prepareMounts(requests: readonly RunMount[], parts: MountP
   try {
     const prepared = new Map<RunMount, Mount | undefined>()
     const memoryFiles: MemoryFile[] = []
+    const secretEnv: string[] = []
+    // A later mount hides an earlier one with the same target.
+    const visible = requests.filter(
+      (each) => each.target === '' || each === requests.findLast(({ target }) => target === each.target),
+    )
+    for (const requested of visible.filter(({ type }) => type === 'secret')) {
+      const { target, variable, uid, gid, mode } = requested
+      const data = await readSecret(requested, parts)
+      if (target !== '' && data !== undefined) memoryFiles.push({ target, data, uid, gid, mode })
+      if (variable !== '') secretEnv.push(toVariable(requested, data))
+    }
     // All steps lock caches in the same order, so that two of them never wait for each other.
-    for (const requested of requests.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
-      if (requested.type === 'secret') memoryFiles.push(...(await secretFile(requested, parts)))
-      else if (requested.type === 'ssh') prepared.set(requested, await agentMount(requested, parts, releases))
-      else prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
+    for (const requested of visible.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
+      if (requested.type === 'ssh') prepared.set(requested, await agentMount(requested, parts, releases))
+      else if (requested.type !== 'secret') prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
     }
     const agentSocket = requests.find((each) => each.type === 'ssh' && prepared.get(each) !== undefined)?.target
-    return { mounts: requests.flatMap((each) => prepared.get(each) ?? []), memoryFiles, agentSocket, release }
+    return { mounts: requests.flatMap((each) => prepared.get(each) ?? []), memoryFiles, secretEnv, agentSocket, [Symbol.dispose]: release }
   } catch (error) {
     release()
     throw error
@@ -65,30 +66,35 @@ function lockedOnce(requested: RunMount, before: readonly RunMount[]): RunMount 
   return isHeld && requested.sharing === 'locked' ? { ...requested, sharing: 'shared' } : requested
 }
 
-async function secretFile(
-  { id, target, uid, gid, mode, required }: RunMount,
-  { request, signal }: MountParts,
-): Promise<readonly MemoryFile[]> {
-  if (request.secret === undefined)
-    throw notImplemented('needs-session', '--mount=type=secret needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1')
-  const data = await request.secret(id, signal)
-  if (data !== undefined) return [{ target, data, uid, gid, mode }]
-  if (required) throw invalidArgument('no-such-secret', `secret ${id}: not found (--secret id=${id},src=FILE gives it)`)
-  return []
+const NEEDS_SESSION = 'it needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1'
+
+async function readSecret({ id, required }: RunMount, { request, signal }: StageParts): Promise<Uint8Array | undefined> {
+  const data = await request.secret?.(id, signal)
+  if (data !== undefined || !required) return data
+  const advice = request.secret === undefined ? NEEDS_SESSION : `--secret id=${id},src=FILE gives it`
+  throw invalidArgument('no-such-secret', `secret ${id}: not found (${advice})`)
+}
+
+/** Linux passes no longer variable to a program. */
+const MAX_VARIABLE_BYTES = 128 << 10
+
+/** As in BuildKit, the variable of a missing secret is empty. */
+function toVariable({ id, variable }: RunMount, data: Uint8Array = new Uint8Array()): string {
+  if (data.length > MAX_VARIABLE_BYTES || data.includes(0) || !isUtf8(data))
+    throw invalidArgument('bad-secret', `secret ${id} cannot be a variable: it must be text of at most 128 KiB`)
+  return `${variable}=${Buffer.from(data).toString()}`
 }
 
 async function agentMount(
   requested: RunMount,
-  { request, scratch, signal }: MountParts,
+  { request, scratch, signal }: StageParts,
   releases: (() => void)[],
 ): Promise<Mount | undefined> {
   const { id, target, required } = requested
-  if (request.sshAgent === undefined)
-    throw notImplemented('needs-session', '--mount=type=ssh needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1')
-  const agent = await request.sshAgent(id, signal)
+  const agent = await request.sshAgent?.(id, signal)
   if (agent === undefined) {
-    if (required)
-      throw invalidArgument('no-such-agent', `no SSH key "${id}" forwarded from the client (--ssh ${id} gives it)`)
+    const advice = request.sshAgent === undefined ? NEEDS_SESSION : `--ssh ${id} gives it`
+    if (required) throw invalidArgument('no-such-agent', `no SSH key "${id}" forwarded from the client (${advice})`)
     return undefined
   }
   const { path, close } = await serveAgent(agent, scratch, requested)
@@ -98,7 +104,7 @@ async function agentMount(
 
 async function prepare(
   requested: RunMount,
-  { request, images, caches, treeOf, signal }: MountParts,
+  { request, images, caches, treeOf, signal }: StageParts,
   releases: (() => void)[],
 ): Promise<Mount> {
   const { type, target } = requested
@@ -106,10 +112,11 @@ async function prepare(
     return {
       Type: 'tmpfs',
       Target: target,
-      ...(requested.size === 0 ? {} : { TmpfsOptions: { SizeBytes: requested.size } }),
+      ReadOnly: requested.readOnly,
+      TmpfsOptions: { SizeBytes: requested.size, Options: [['exec']] },
     }
   if (type === 'cache') {
-    const { folder, release } = await caches.take({ ...requested, scope: request.confinement?.scope }, signal)
+    const { folder, release } = await caches.take(toCacheRequest(requested, request), signal)
     releases.push(release)
     return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
   }
@@ -117,54 +124,19 @@ async function prepare(
   if (source === undefined)
     throw invalidArgument('no-such-source', `RUN failed: the source ${requested.source} of a mount does not exist`)
   if (requested.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }
-  if (!lstatSync(source).isDirectory())
-    throw invalidArgument(
-      'no-such-source',
-      `RUN failed: ${requested.source} is a file and can only be mounted read-only`,
-    )
   // Changes go to a temporary layer, which is discarded.
-  const over = await images.openOver(source)
+  const isFolder = lstatSync(source).isDirectory()
+  const over = await images.openOver(isFolder ? source : dirname(source))
   releases.push(() => over.close())
-  return { Type: 'bind', Source: over.folder, Target: target }
+  return { Type: 'bind', Source: isFolder ? over.folder : join(over.folder, basename(source)), Target: target }
 }
 
-/**
- * Removes the empty folders that were created as mount points. Keeps those that the image already had, and those that
- * are not empty.
- */
-export function removeMountPoints(
-  rootfs: { readonly upperDir: string; readonly lowerDirs: readonly string[] },
-  targets: readonly string[],
-): void {
-  for (const target of targets) {
-    for (
-      let path = posix.join('/', target);
-      path !== '/' && !rootfs.lowerDirs.some((lower) => resolveWithin(lower, path) !== undefined);
-      path = posix.dirname(path)
-    ) {
-      if (!removeEmpty(rootfs.upperDir, path)) break
-    }
-  }
-}
-
-function removeEmpty(root: string, path: string): boolean {
-  return withRoot(root, (rootFd) => {
-    try {
-      const parent = openInRoot(rootFd, posix.dirname(path), OPEN_FOLDER)
-      try {
-        const entry = `/proc/self/fd/${parent}/${posix.basename(path)}`
-        const stats = lstatSync(entry)
-        if (stats.isFile() && stats.size === 0) unlinkSync(entry)
-        else rmdirSync(entry)
-        return true
-      } finally {
-        closeSync(parent)
-      }
-    } catch {
-      // The folder is not empty, or the command replaced it. Then it belongs to the image.
-      return false
-    }
-  })
+/** A cache with another owner or mode is another folder. The command could otherwise not write to it. */
+function toCacheRequest({ id, sharing, mode, uid, gid }: RunMount, request: BuildRequest): CacheRequest {
+  const namespace = request.arguments['BUILDKIT_CACHE_MOUNT_NS'] ?? ''
+  const access = mode === 0o755 && uid === 0 && gid === 0 ? '' : `${uid}:${gid} ${mode.toString(8)}`
+  const name = [namespace, id, access].filter((part) => part !== '').join(' ')
+  return { id: name, sharing, mode, uid, gid, scope: request.confinement?.scope }
 }
 
 /** Connections to an SSH agent beyond this number are closed at once. Each running ssh needs one. */

@@ -9,6 +9,8 @@ export interface RunRequest {
   readonly command: readonly string[]
   /** Variables that are added to those of the image. */
   readonly env: readonly string[]
+  readonly secretEnv: readonly string[]
+  readonly hostname: string
   readonly container: Partial<HostConfig>
   readonly mounts: readonly Mount[]
   readonly memoryFiles: readonly MemoryFile[]
@@ -54,7 +56,10 @@ export async function runCommand<T>(
   const { id, warnings } = await engine.create({
     temporary: true,
     memoryFiles: request.memoryFiles,
+    secretEnv: request.secretEnv,
     request: {
+      // A container in the network of another one has that one's name.
+      Hostname: request.container.NetworkMode?.startsWith('container:') === true ? '' : request.hostname,
       Image: request.imageId,
       Cmd: request.command,
       // An empty string removes the image's entrypoint.

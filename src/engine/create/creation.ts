@@ -216,7 +216,8 @@ async function build(
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
     const dataRoot = options.temporary === true ? undefined : services.dataRoot
-    mounts = await adoptVolumes(services, id, mountRequests(complete.config, complete.hostConfig, inherited, dataRoot))
+    const config = options.temporary === true ? { ...complete.config, Volumes: null } : complete.config
+    mounts = await adoptVolumes(services, id, mountRequests(config, complete.hostConfig, inherited, dataRoot))
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
@@ -255,6 +256,7 @@ async function build(
     }
     const container = new Container(record)
     container.memoryFiles = options.memoryFiles ?? []
+    container.secretEnv = options.secretEnv ?? []
     checkLinks(context, container)
     await records.create(record, { durable: mustBeDurable(record) })
     directory.add(container)

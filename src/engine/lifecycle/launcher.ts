@@ -21,6 +21,7 @@ import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { makeWorkingFolder, prepareNetwork, prepareRun } from './preparation.ts'
 import { OomScores } from './oom-scores.ts'
+import { withSecretEnv } from './secret-env.ts'
 import { specInput, type Prepared } from './spec-input.ts'
 import pLimit, { type LimitFunction } from 'p-limit'
 
@@ -89,7 +90,7 @@ export class ContainerLauncher {
     const sandbox = await network
     await options.beforeStart?.(container.id)
     const prepared = prepareRun(this.#context, container, rootfs.merged, sandbox, mounts)
-    const spec = await this.#spec(container, prepared)
+    const spec = withSecretEnv(await this.#spec(container, prepared), container.secretEnv, options.execRoot)
     await refuseSharedMountPoints(this.#context, container, runtime, spec)
     const logTarget = await this.#forwarding.prepare(container)
     acquired.defer(() => logTarget?.close())

@@ -81,7 +81,7 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
     rootfs: prepared.rootfs,
     readOnlyRoot: hostConfig.ReadonlyRootfs,
     args: init ? [INIT_IN_CONTAINER, '--', ...command] : command,
-    env: environment(mergeEnvironment(prepared.linkEnvironment, config.Env), config.Hostname, config.Tty, user.home),
+    env: withoutRemoved(environment(mergeEnvironment(prepared.linkEnvironment, config.Env), config.Hostname, config.Tty, user.home), config.Env),
     cwd: config.WorkingDir || '/',
     user,
     terminal: config.Tty,
@@ -140,6 +140,11 @@ export function environment(
   const names = new Set(own.map((entry) => entry.split('=', 1)[0]))
   const base = [`PATH=${DEFAULT_PATH}`, `HOSTNAME=${hostname}`, ...(terminal ? ['TERM=xterm'] : []), `HOME=${home}`]
   return [...base.filter((entry) => !names.has(entry.split('=', 1)[0])), ...own]
+}
+
+/** As in Docker, `HOSTNAME` without a value removes that default. */
+function withoutRemoved(env: readonly string[], own: readonly string[]): readonly string[] {
+  return own.includes('HOSTNAME') ? env.filter((entry) => !entry.startsWith('HOSTNAME=')) : env
 }
 
 interface SecurityChoices {

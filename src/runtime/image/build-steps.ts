@@ -21,6 +21,12 @@ import type { MapFolder } from '../layers/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
+/**
+ * Names the meaning that this builder gives to instructions. It is in each step's key and history entry, so that a step
+ * with another meaning is never reused. Raise the number when an instruction gives another result than before.
+ */
+const MEANING = 'essaim.dockerfile.v2'
+
 export interface BuildStep {
   /** Id of the parent image; '' for the first step of an image from scratch. */
   readonly parentId: string
@@ -100,6 +106,7 @@ export class BuildSteps implements BuildImages {
       ...step,
       layer,
       author: step.author === '' ? this.#authorOf(step.parentId) : step.author,
+      comment: MEANING,
       stepKey: computeKey(step),
       signal,
     })
@@ -145,6 +152,7 @@ export class BuildSteps implements BuildImages {
     return commitLayer(this.#store, {
       ...step,
       author: source.document.author ?? '',
+      comment: MEANING,
       layer: undefined,
       present:
         entry.empty_layer === true
@@ -174,7 +182,7 @@ export class BuildSteps implements BuildImages {
 
 function computeKey({ parentId, platform, createdBy, inputs, author, config, scope }: BuildStep): string {
   const scopes = scope === undefined ? [] : [scope]
-  return sha256Digest(JSON.stringify([parentId || platform, createdBy, inputs, author, config, ...scopes]))
+  return sha256Digest(JSON.stringify([MEANING, parentId || platform, createdBy, inputs, author, config, ...scopes]))
 }
 
 /**
@@ -193,5 +201,5 @@ function nextEntry(
   )
   const sameLayers = (parent?.chainIds ?? []).every((chainId, index) => chainId === source.chainIds[index])
   const next = all[done.length]
-  return sameSteps && sameLayers && next?.created_by === createdBy ? next : undefined
+  return sameSteps && sameLayers && next?.created_by === createdBy && next.comment === MEANING ? next : undefined
 }

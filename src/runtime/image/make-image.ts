@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
-import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
+import { configure, configures, readInstruction, readLines } from '../../shared/dockerfile/index.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { peek } from '../layers/compression.ts'
 import type { ChangedFolder } from '../layers/contract.ts'

@@ -11,8 +11,8 @@ export interface Owner {
 export interface AttributeOptions {
   /** Maps the owner of the source to the owner of the copy. By default they are the same. */
   readonly owner?: (source: Owner) => Owner
-  /** Permissions of the copy. By default those of the source. */
-  readonly mode?: number
+  /** Maps the `st_mode` of the source to the permissions of the copy. By default they are the same. */
+  readonly mode?: (source: number) => number
 }
 
 /**
@@ -74,7 +74,7 @@ export function copyAttributes(from: number, to: number, facts: Stats, options: 
   calls.chown(to, owner.uid, owner.gid)
   if (!facts.isSymbolicLink()) {
     // After the owner: changing the owner clears the setuid bit and capabilities.
-    calls.chmod(to, options.mode ?? facts.mode & 0o7777)
+    calls.chmod(to, options.mode?.(facts.mode) ?? facts.mode & 0o7777)
     for (const [name, value] of keptAttributes(from)) setAttribute(to, name, value)
   }
   const { atimeNs, mtimeNs } = fstatSync(from, { bigint: true })

@@ -13,7 +13,7 @@
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
-export { followLinks, type Trail } from './links.ts'
+export { followLinks, resolveInRoot, type Trail } from './links.ts'
 export { ENTRIES_AT_ONCE, readEntries, toBytes, toText, within } from './names.ts'
 export { freeLater, removeEntry, removeWhere } from './remove.ts'
 export {

@@ -1,7 +1,9 @@
 /** Finds the links on a path. The kernel follows them without telling which ones there were. */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
+import { resolvePath } from '../../shared/base/clean-path.ts'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { readIdentity } from './attributes.ts'
+import { toBytes, toText } from './names.ts'
 import { OPEN_PATH, openInRoot, readLink, RESOLVE_NO_SYMLINKS } from './syscalls.ts'
 
 /** Maximum number of names on a path and in its links. Each is opened from the root. */
@@ -18,6 +20,8 @@ export interface Trail {
   readonly links: readonly Stats[]
   /** The root, the folders below it, and last the place to which the path leads. */
   readonly way: readonly Step[]
+  /** The names after the end of the way, if the path does not exist. */
+  readonly missing: readonly string[]
 }
 
 /**
@@ -38,7 +42,7 @@ export function followLinks(rootFd: number, path: string, followsLast: boolean):
       continue
     }
     const found = lookAt(rootFd, `${way.at(-1)?.path ?? ''}/${name}`)
-    if (found === undefined) break
+    if (found === undefined) return { links, way, missing: [name, ...names] }
     if (found.target === undefined || (names.length === 0 && !followsLast)) way.push(found)
     else {
       links.push(found.stats)
@@ -46,7 +50,17 @@ export function followLinks(rootFd: number, path: string, followsLast: boolean):
       if (found.target.startsWith('/')) way.length = 1
     }
   }
-  return { links, way }
+  return { links, way, missing: [] }
+}
+
+/**
+ * Returns the absolute path inside the root to which a path leads, also if its end or the target of a link is missing.
+ *
+ * @throws invalid-argument `too-many-links`; the system's error
+ */
+export function resolveInRoot(rootFd: number, path: string): string {
+  const { way, missing } = followLinks(rootFd, toBytes(path), true)
+  return toText(resolvePath(way.at(-1)?.path ?? '', missing.join('/')))
 }
 
 const splitNames = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.')

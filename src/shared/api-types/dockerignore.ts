@@ -94,11 +94,17 @@ function parsePattern(line: string): readonly Pattern[] {
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
+/** In Docker, `**` stands for whole folders, also without a slash after it. The exception is a suffix such as `**.log`. */
+function withWholeFolders(pattern: string): string {
+  const isSuffix = /^\*\*[^*?[\]\\]*$/.test(pattern)
+  return isSuffix ? pattern : pattern.replaceAll(/\*\*(?=[^/])/g, '**/')
+}
+
 function toRule({ keeps, pattern }: Pattern): Rule {
   const named = pattern.split('/')
   const wild = named.findIndex((part) => /[*?[\\]/.test(part))
   return {
-    glob: new Glob(pattern, { folders: true }),
+    glob: new Glob(withWholeFolders(pattern), { folders: true }),
     keeps,
     root: (wild === -1 ? named : named.slice(0, wild)).join('/'),
   }

@@ -4,7 +4,7 @@ import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../../proto/
 import { toBuiltTag } from '../../shared/base/built-images.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import { listSourceImages } from '../../engine/build/index.ts'
+import { listBuildInputs } from '../../shared/dockerfile/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import { parseReference } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
@@ -79,7 +79,7 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
   const { spec, node, architecture, keeperIds, signal } = build
   const sources = new Map<string, FetchOrder>()
   try {
-    const names = listSourceImages(spec.dockerfile, { ...spec, platform: `linux/${architecture}` })
+    const names = listBuildInputs(spec.dockerfile, { ...spec, platform: `linux/${architecture}` }).images
     if (names.length > MAX_BASE_IMAGES)
       throw invalidArgument('bad-dockerfile', `the Dockerfile names more than ${MAX_BASE_IMAGES} images`)
     for (const name of names) {

@@ -203,7 +203,7 @@ test('a step is cached until one of its inputs changes', async () => {
   assert.deepEqual(await built({}), [])
 })
 
-test('all stages up to the target are built, and triggers run in children', async () => {
+test('only the stages that the target needs are built, and triggers run in children', async () => {
   const base = contextOf({ Dockerfile: 'FROM box:1\nONBUILD RUN echo child >/2' })
   await docker('build', '-t', 'parent', base)
   const context = contextOf({
@@ -217,8 +217,8 @@ FROM box:1 AS broken
 RUN false-command`,
   })
   const output = await docker('build', '--network', 'none', '--target', 'result', '-t', 'child', context)
-  assert.match(output, /^tested$/m)
-  assert.match(output, /^Step 6\/6 : COPY/m)
+  assert.doesNotMatch(output, /^tested$/m)
+  assert.match(output, /^Step 4\/4 : COPY/m)
   assert.match(output, /^# Executing 1 build trigger$/m)
   assert.equal(await run('child', 'cat /2 /3'), 'child\n1')
   assert.equal(await docker('image', 'inspect', '-f', '{{.Config.OnBuild}}', 'child'), '[]')
@@ -251,10 +251,10 @@ EOF
   )
   const { status, stderr } = await tryDocker(
     'build',
-    contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=secret,id=x true' }),
+    contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=secret,id=x,required true' }),
   )
   assert.equal(status, 1)
-  assert.match(stderr, /--mount=type=secret needs BuildKit/)
+  assert.match(stderr, /secret x: not found .it needs BuildKit/)
 })
 
 test('RUN has the limits, hosts and network of the request', async () => {
@@ -348,6 +348,13 @@ test('clients in Go build with their own defaults: no credentials, and BuildKit 
     const events = await docker('events', '--since', '10m', '--until', '0s', '--format', '{{.Action}} {{.ID}}')
     return events.split('\n').includes(`create ${made.split(' ', 1)[0] ?? ''}`)
   })
+})
+
+test('ADD unpacks an archive with a sparse file', async () => {
+  const context = contextOf({ Dockerfile: 'FROM box:1\nADD holes.tar /d/' })
+  await runCommand('sh', ['-c', 'cd $0 && truncate -s 1M holes && tar --sparse -cf holes.tar holes', context])
+  await docker('build', '-t', 'holes', context)
+  assert.equal(await run('holes', 'stat -c %s /d/holes'), '1048576')
 })
 
 test('a relative volume path starts at the root', async () => {

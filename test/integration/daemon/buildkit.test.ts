@@ -22,7 +22,7 @@ import {
   type BuildHistoryRecord,
   type StatusResponse,
 } from '../../../proto/gen/buildkit.ts'
-import { DOCKER, DOCKER_20_10, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
+import { DOCKER, DOCKER_20_10, eventually, PRODUCT, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { findFilesWith } from '../../kit/files-with.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
@@ -37,6 +37,8 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   before(async () => {
     mkdirSync(config)
     symlinkSync(PLUGINS, join(config, 'cli-plugins'))
+    mkdirSync(join(daemon.folder, 'exec'), { recursive: true })
+    execFileSync('mount', ['-t', 'tmpfs', 'exec', join(daemon.folder, 'exec')])
     await daemon.start()
     await daemon.importBox(['sh', 'cat', 'echo', 'ls', 'stat', 'sleep', 'false', 'true'])
   })
@@ -135,6 +137,80 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     )
   })
 
+  const run = (image: string, command: string): Promise<string> =>
+    docker('run', '--rm', '--network', 'none', image, 'sh', '-c', command)
+
+  test('a secret in a variable is neither on the disk nor in the description of its container', async () => {
+    const secret = join(contextOf({ token: 'only-in-memory' }), 'token')
+    const Dockerfile = `FROM box:1
+      ENV T=own
+      RUN --mount=type=secret,id=t,env=T --mount=type=secret,id=none,env=N \\
+        echo \${#T} "[\${N-unset}]" /run/secret* >/seen; until [ -e /go ]; do sleep 0.1; done
+      RUN echo $T >>/seen`
+    const building = build('-t', 'variable', '--secret', `id=t,src=${secret}`, contextOf({ Dockerfile }))
+    await Promise.race([building, eventually('the command runs', async () => (await docker('ps', '-q')) !== '')])
+    const id = await docker('ps', '-q')
+    const described = await docker('inspect', id)
+    const stored = await findFilesWith('only-in-memory', join(daemon.folder, 'data'))
+    await tryDocker(['exec', id, 'sh', '-c', 'echo >/go'])
+    assert.doesNotMatch(described + (await building), /only-in-memory/)
+    assert.deepEqual(stored, [])
+    assert.equal(await run('variable', 'cat /seen'), '14 [] /run/secret*\nown')
+  })
+
+  test('the flags of COPY that are newer than dockerd 26.1 follow the reference', async () => {
+    const Dockerfile = `FROM box:1
+      ARG MODE=u=rwX,go=
+      COPY --chmod=+x top.txt /o/x
+      COPY --chmod=$MODE a /o/private/
+      COPY --parents **/*.json /o/all/
+      COPY --parents a/./b/*.txt /o/pivot
+      COPY --exclude=*.txt top* /o/some/`
+    const files = { 'top.txt': '', 'top.json': '', 'a/b/c.json': '', 'a/b/d.txt': '' }
+    await build('-t', 'newer', contextOf({ ...files, Dockerfile }))
+    const listed = await run('newer', "cd /o; stat -c '%n %a' private/b $(busybox find * -type f)")
+    assert.deepEqual(listed.split('\n').sort(), [
+      'all/a/b/c.json 644', 'all/top.json 644', 'pivot/b/d.txt 644', 'private/b 700', 'private/b/c.json 600', 'private/b/d.txt 600', 'some/top.json 644', 'x 755',
+    ])
+  })
+
+  test('essaim build sends named contexts, and keeps them and a Dockerfile from elsewhere out of the main one', async () => {
+    const more = contextOf({ a: '', b: '', '.dockerignore': 'b\n.*' })
+    const outside = contextOf({ web: 'FROM base\nCOPY . /o/\nCOPY --from=more . /o/', 'web.dockerignore': 'd' })
+    const flags = [`--build-context=more=${more}`, '--build-context=base=docker-image://box:1', `--file=${outside}/web`]
+    const args = ['build', '-t', 'named', ...flags, contextOf({ c: '', d: '' })]
+    const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), args, { env: env() })
+    assert.equal(status, 0, stderr)
+    assert.equal(await run('named', 'ls -A /o'), 'a\nc')
+  })
+
+  test('a target of bake starts from the result of another one, and fails with it', async () => {
+    const parent = contextOf({ Dockerfile: 'FROM box:1\nARG V\nENV V=$V\nRUN [ $V != bad ] && echo $V >/v' })
+    const child = contextOf({ Dockerfile: 'FROM shared\nCOPY --from=shared /v /w' })
+    const target = { parent: { context: parent }, child: { context: child, contexts: { shared: 'target:parent' }, tags: ['linked'] } }
+    const bake = (value: string): Promise<CommandResult> =>
+      tryDocker(['buildx', 'bake', '-f', '-', '--set', `parent.args.V=${value}`, 'child'], JSON.stringify({ target }))
+    for (const value of ['1', '2']) {
+      const { status, stderr } = await bake(value)
+      assert.equal(status, 0, stderr)
+      assert.equal(await run('linked', 'echo $V; cat /w'), `${value}\n${value}`)
+    }
+    const failed = await bake('bad')
+    assert.notEqual(failed.status, 0)
+    assert.match(failed.stderr, /exit code: 1/)
+  })
+
+  test('docker compose builds with additional_contexts', async () => {
+    const web = { image: 'composed', build: { context: 'web', additional_contexts: { lib: './lib', base: 'docker-image://box:1' } } }
+    const project = contextOf({
+      'compose.yaml': JSON.stringify({ name: 'more', services: { web } }),
+      'web/Dockerfile': 'FROM base\nCOPY --from=lib a /',
+      'lib/a': 'shared',
+    })
+    await docker('compose', '--project-directory', project, 'build')
+    assert.equal(await run('composed', 'cat /a'), 'shared')
+  })
+
   test('a failure names the step, and shows the lines around it', async () => {
     const failed = await refusal(contextOf({ Dockerfile: 'FROM box:1\nRUN echo before; false\n' }))
     assert.match(failed, /ERROR: process "\/bin\/sh -c echo before; false" did not complete successfully: exit code: 1/)
@@ -142,16 +218,6 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.match(
       await refusal(contextOf({ Dockerfile: 'FROM box:1\nRUNN x\n' })),
       /dockerfile parse error on line 2: unknown instruction: RUNN/,
-    )
-    assert.match(
-      await refusal(
-        '--cache-from',
-        'type=local,src=/nowhere',
-        '--build-context',
-        'x=/tmp',
-        contextOf({ Dockerfile: 'FROM box:1' }),
-      ),
-      /--build-context x is not supported/,
     )
     assert.equal(await docker('ps', '-aq'), '')
   })

@@ -111,7 +111,7 @@ test('chosen paths are copied only, with the folders that lead to them', async (
   shell(
     'mkdir -p from/a/b from/c; echo 1 >from/a/b/file; echo 2 >from/a/other; echo 3 >from/c/file; ln -s /outside to/a',
   )
-  await copy({ only: ['a/b/file', 'c'], owner: () => ({ uid: 5, gid: 6 }), mode: 0o640 })
+  await copy({ only: ['a/b/file', 'c'], owner: () => ({ uid: 5, gid: 6 }), mode: () => 0o640 })
   assert.equal(
     shell('find to -mindepth 1 -printf "%P %m %U:%G\\n" | sort'),
     'a 640 5:6\na/b 640 5:6\na/b/file 640 5:6\nc 640 5:6\n',

@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { toBuilds } from '../../../src/api/convert/release-builds.ts'
-import { listSourceImages } from '../../../src/engine/build/index.ts'
+import { listBuildInputs } from '../../../src/shared/dockerfile/index.ts'
 import { chooseBuildNode, type BuildPlace } from '../../../src/manager/stacks/images/builders.ts'
 import { EssaimError } from '../../../src/shared/base/errors.ts'
 import { SHIPPED_DOCKERFILE } from '../../../src/shared/base/built-images.ts'
@@ -314,9 +314,9 @@ FROM scratch AS web
 COPY --from=more /a /
 COPY --from=0 /a /
 COPY --from=ghcr.io/astral-sh/uv /uv /`
-  assert.deepEqual(listSourceImages(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }), [
-    'node:24-arm64',
+  assert.deepEqual(listBuildInputs(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }).images.toSorted(), [
     'alpine:3',
     'ghcr.io/astral-sh/uv',
+    'node:24-arm64',
   ])
 })

@@ -1,5 +1,5 @@
 /** Reads what a build needs from the client's session: Dockerfile, context, secrets, SSH agents and credentials. */
-import { mkdir } from 'node:fs/promises'
+import { mkdir, mkdtemp } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -14,15 +14,21 @@ import {
 import { hasClass, hasCode, notImplemented } from '../../../shared/base/errors.ts'
 import { ignorePatterns } from '../../../shared/api-types/dockerignore.ts'
 import type { AuthConfig } from '../../../shared/api-types/images.ts'
-import type { BuildRequest, ContextSource, SshAgent } from '../contract.ts'
+import type { BuildRequest, ContextFiles, ContextSource, SshAgent } from '../contract.ts'
 import { receiveFolder } from './file-sync.ts'
 import type { FrontendAttributes } from './request.ts'
 import type { Session } from './session.ts'
 import type { Trace } from './trace.ts'
+import { resolveWithin } from '../../../runtime/layers/index.ts'
 import { readTextInRoot } from '../../../runtime/tree/index.ts'
 
 /** Address of an archive that the client reads from its standard input. Source: BuildKit, session/upload. */
 const UPLOADED = /^https?:\/\/buildkit-session(\/.*)$/
+
+/** The name under which a client shares its main context. */
+const MAIN_FOLDER = 'context'
+
+const toTitle = (name: string): string => (name === MAIN_FOLDER ? '[internal]' : `[context ${name}]`)
 
 export class ClientFiles implements ContextSource {
   readonly #session: Session
@@ -30,6 +36,7 @@ export class ClientFiles implements ContextSource {
   readonly #filename: string
   #dockerfile = ''
   #ignored = ''
+  #scratch = ''
 
   constructor(session: Session, trace: Trace, filename: string) {
     this.#session = session
@@ -48,7 +55,7 @@ export class ClientFiles implements ContextSource {
 
   async dockerfile(scratch: string, signal: AbortSignal): Promise<string> {
     const definition = join(scratch, 'definition')
-    const list = join(scratch, 'list')
+    this.#scratch = scratch
     await mkdir(definition)
     const name = this.#filename
     await this.#trace.within(`[internal] load build definition from ${basename(name)}`, async (status) => {
@@ -68,17 +75,32 @@ export class ClientFiles implements ContextSource {
       this.#dockerfile =
         readTextInRoot(definition, name) || readTextInRoot(definition, join(dirname(name), 'dockerfile'))
     })
-    this.#ignored = readTextInRoot(definition, `${name}.dockerignore`) || (await this.#ignoreList(list, signal))
+    const own = `${name}.dockerignore`
+    const hasOwn = resolveWithin(definition, own) !== undefined
+    this.#ignored = hasOwn ? readTextInRoot(definition, own) : await this.#ignoreList(MAIN_FOLDER, signal)
     return this.#dockerfile
   }
 
-  async receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
-    return await this.#trace.within('[internal] load build context', async (status) => {
+  receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
+    return this.#receive(MAIN_FOLDER, this.#ignored, folder, paths, signal)
+  }
+
+  /** Returns the files of a named context, which has its own `.dockerignore`. Read them only after `dockerfile`. */
+  named(name: string): ContextFiles {
+    return {
+      key: this.key === '' ? '' : `${this.key} ${name}`,
+      receive: async (folder, paths, signal) =>
+        await this.#receive(name, await this.#ignoreList(name, signal), folder, paths, signal),
+    }
+  }
+
+  async #receive(name: string, ignored: string, folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
+    return await this.#trace.within(`${toTitle(name)} load build context`, async (status) => {
       const progress = (bytes: number): void => status('transferring context:', bytes, false)
       const { bytes, version } = await receiveFolder(this.#session, {
-        folder: 'context',
+        folder: name,
         ...(paths === undefined ? {} : { paths }),
-        excluded: ignorePatterns(this.#ignored),
+        excluded: ignorePatterns(ignored),
         destination: folder,
         keep: this.key !== '',
         progress,
@@ -89,11 +111,11 @@ export class ClientFiles implements ContextSource {
     })
   }
 
-  #ignoreList(folder: string, signal: AbortSignal): Promise<string> {
-    return this.#trace.within('[internal] load .dockerignore', async (status) => {
-      await mkdir(folder)
+  #ignoreList(name: string, signal: AbortSignal): Promise<string> {
+    return this.#trace.within(`${toTitle(name)} load .dockerignore`, async (status) => {
+      const folder = await mkdtemp(join(this.#scratch, 'list-'))
       const { bytes } = await receiveFolder(this.#session, {
-        folder: 'context',
+        folder: name,
         paths: ['.dockerignore'],
         destination: folder,
         signal,

@@ -28,7 +28,7 @@ import { FileWriter } from '../../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
 export interface FolderRequest {
-  /** The client's name for the folder: `context` or `dockerfile`. */
+  /** The client's name for the folder: `context`, `dockerfile`, or that of a named context. */
   readonly folder: string
   /** Only these paths, and the targets of their links. If absent, all paths. */
   readonly paths?: readonly string[]

@@ -15,8 +15,8 @@ export type AskedBuild = Omit<BuildRequest, 'context' | 'credentials' | 'secret'
 /** Attributes that are ignored: they describe build records or cache keys, or repeat other attributes. */
 const WITHOUT_EFFECT = [
   /^(?:vcs|input|sharedkey|local-sessionid):/,
-  /^(?:frontend\.caps|multi-platform|hostname|cache-imports|cache-from|attest:provenance)$/,
-  /^(?:context|contextkey|contextsubdir|dockerfilekey)$/,
+  /^(?:frontend\.caps|multi-platform|cache-imports|cache-from|attest:provenance)$/,
+  /^(?:context|contextkey|dockerfilekey)$/,
 ]
 
 /** Resource limits for RUN, by their names in BuildKit's frontend. */
@@ -74,11 +74,6 @@ export function askedBuild(
 }
 
 function check(name: string, value: string): void {
-  if (name.startsWith('context:'))
-    throw notImplemented(
-      'no-such-attribute',
-      `--build-context ${name.slice(8)} is not supported: COPY --from takes files of images and stages`,
-    )
   if (name === 'build-arg:BUILDKIT_SYNTAX')
     throw notImplemented('no-such-attribute', 'BUILDKIT_SYNTAX is not supported: the engine reads Dockerfiles itself')
   if (name === 'no-cache' && value !== '')
@@ -88,11 +83,12 @@ function check(name: string, value: string): void {
     )
   if (name === 'platform' && value.includes(','))
     throw notImplemented('no-such-attribute', `cannot build several platforms at once: ${value}`)
-  if (!PLAIN.has(name) && !/^(?:build-arg|label):/.test(name) && !WITHOUT_EFFECT.some((each) => each.test(name)))
+  if (!PLAIN.has(name) && !/^(?:build-arg|label|context):/.test(name) && !WITHOUT_EFFECT.some((each) => each.test(name)))
     throw notImplemented('no-such-attribute', `${name} is not supported by this engine's builder`)
 }
 
-function withPrefix(attributes: FrontendAttributes, prefix: string): FrontendAttributes {
+/** Returns the attributes whose names have a prefix, without it. */
+export function withPrefix(attributes: FrontendAttributes, prefix: string): FrontendAttributes {
   return Object.fromEntries(
     Object.entries(attributes).flatMap(([name, value]) =>
       name.startsWith(prefix) ? [[name.slice(prefix.length), value]] : [],
@@ -155,6 +151,8 @@ export function toExport({
     throw notImplemented('no-such-exporter', 'several outputs are not supported: run one build per output')
   if (first === undefined) return { tags: [], files: undefined }
   const { type, attributes } = first
+  if (attributes['rewrite-timestamp'] === 'true')
+    throw notImplemented('no-such-exporter', 'rewrite-timestamp of --output is not supported')
   if (type === 'local' || type === 'tar') return { tags: [], files: type }
   if (type !== 'moby' && type !== 'image')
     throw notImplemented(

@@ -3,8 +3,8 @@
  *
  * One build consists of several calls, which arrive in any order and carry the client's reference. `Solve` lasts as
  * long as the build. `Status` reports its progress. The client acts as the frontend: it asks for the result of a
- * Dockerfile (`frontend.Solve`) and returns that result (`Return`). The build starts only then. Files, secrets and
- * credentials come from the client's session, which is a separate connection.
+ * Dockerfile (`frontend.Solve`) and returns that result (`Return`). The build starts only then, or when the client or
+ * another build needs its result. Files, secrets and credentials come from the client's session, which is a separate connection.
  */
 import type { Duplex } from 'node:stream'
 import { Server, ServerCredentials, type ConnectionInjector, type Metadata } from '@grpc/grpc-js'
@@ -31,6 +31,7 @@ import {
   notImplemented,
   unavailable,
 } from '../../../shared/base/errors.ts'
+import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
 import { ClientFiles, contextOf, fetchCredentials, readSecret, sshAgentOf } from './client-files.ts'
@@ -38,6 +39,7 @@ import { ClientObjects } from './client-objects.ts'
 import { CallFailure, failure, CallCancelled } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
 import { BuildHistory } from './history.ts'
+import { toDefinition, toJobId, toNamedContexts } from './named-contexts.ts'
 import { askedBuild, cacheSources, toExport, type AskedBuild, type FrontendAttributes } from './request.ts'
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
@@ -46,18 +48,32 @@ import { Trace } from './trace.ts'
 const REMEMBERED_MS = 30_000
 const BUILD_ID = 'buildkit-controlapi-buildid'
 
+const CAPABILITIES = ['solve.base', 'return', 'proto.refarray', 'reference.output', 'frontend.inputs', 'gateway.evaluate']
+
+type ExporterResponse = Readonly<Record<string, string>>
+
 interface Job {
+  readonly request: SolveRequest
+  /** That of the call `Solve`. */
+  readonly signal: AbortSignal
   readonly trace: Trace
-  /** Resolves with the options when the client calls `Return`. Undefined if there is nothing to build. */
-  readonly asked: PromiseWithResolvers<FrontendAttributes | undefined>
+  /** Resolves when the client calls `Return`. False if there is nothing to build. */
+  readonly asked: PromiseWithResolvers<boolean>
   readonly ended: PromiseWithResolvers<void>
+  /** The jobs whose results are named contexts of this one, by the client's name for each. */
+  readonly inputs: Map<string, Job>
   /** Options of the client's last `frontend.Solve`. */
   options?: FrontendAttributes
+  /** Set when the build has started. */
+  response?: Promise<ExporterResponse>
+  imageId?: string
 }
 
 interface SessionBuild {
   readonly asked: AskedBuild
   readonly attributes: FrontendAttributes
+  /** The images of `Job.inputs`. */
+  readonly inputs: ReadonlyMap<string, string>
   readonly session: Session
   readonly trace: Trace
   readonly signal: AbortSignal
@@ -88,9 +104,10 @@ export class BuildkitServer {
     })
     this.#server.addService(LLBBridgeService, {
       ping: unary(logger, async () => ({
-        frontendCapabilities: ['solve.base', 'return', 'proto.refarray'].map((id) => ({ id, enabled: true })),
+        frontendCapabilities: CAPABILITIES.map((id) => ({ id, enabled: true })),
       })),
       solve: unary(logger, (call, request: FrontendSolveRequest) => this.#frontendSolve(call, request)),
+      evaluate: unary(logger, (call) => this.#evaluate(call)),
       return: unary(logger, (call, request: ReturnRequest) => this.#return(call, request)),
     })
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure())
@@ -124,24 +141,20 @@ export class BuildkitServer {
 
   async #solve({ signal }: ServedCall, request: SolveRequest): Promise<SolveResponse> {
     const { clock } = this.#parts
-    const job: Job = { trace: new Trace(clock), asked: Promise.withResolvers(), ended: Promise.withResolvers() }
+    const job: Job = { request, signal, inputs: new Map(), trace: new Trace(clock), asked: Promise.withResolvers(), ended: Promise.withResolvers() }
     // A rejection may come when nobody waits for this promise. It must not end the process.
     job.asked.promise.catch(() => undefined)
     signal.addEventListener('abort', () => job.asked.reject(signal.reason), { once: true })
     this.#jobs.add(request.ref, job)
     try {
-      if (request.definition.length > 0)
+      if (request.definition.length > 0 || Object.keys(request.frontendInputs).length > 0)
         throw notImplemented(
           'no-such-frontend',
           "builds in BuildKit's low-level form (LLB) are not supported: this engine builds Dockerfiles",
         )
-      const attributes =
-        request.frontend === ''
-          ? await job.asked.promise
-          : frontendOptions(request.frontend, request.frontendAttributes, request.frontendInputs)
-      if (attributes === undefined) return { exporterResponse: {} }
-      const build = (): Promise<Readonly<Record<string, string>>> => this.#build(job, request, attributes, signal)
-      return { exporterResponse: await this.#history.record(request.ref, attributes, job.trace, build) }
+      if (request.frontend !== '') job.options = frontendOptions(request.frontend, request.frontendAttributes)
+      else if (!(await job.asked.promise)) return { exporterResponse: {} }
+      return { exporterResponse: await this.#buildOnce(job) }
     } finally {
       job.ended.resolve()
       clock.after(REMEMBERED_MS, () => this.#jobs.remove(request.ref, job))
@@ -169,6 +182,7 @@ export class BuildkitServer {
       return await this.#buildImage({
         asked,
         attributes: context,
+        inputs: new Map(),
         session,
         trace,
         signal: AbortSignal.any([call, session.signal]),
@@ -178,17 +192,28 @@ export class BuildkitServer {
     }
   }
 
-  async #build(
-    { trace }: Job,
-    request: SolveRequest,
-    attributes: FrontendAttributes,
-    call: AbortSignal,
-  ): Promise<Readonly<Record<string, string>>> {
+  #buildOnce(job: Job): Promise<ExporterResponse> {
+    const { request, options, trace } = job
+    if (options === undefined) throw failedPrecondition('no-dockerfile', 'the client has not asked for a Dockerfile')
+    job.response ??= this.#history.record(request.ref, options, trace, () => this.#build(job, options))
+    return job.response
+  }
+
+  async #buildInput([name, job]: readonly [string, Job]): Promise<readonly [string, string]> {
+    await this.#buildOnce(job)
+    return [name, job.imageId ?? '']
+  }
+
+  async #build(job: Job, attributes: FrontendAttributes): Promise<ExporterResponse> {
+    const { request, trace, signal: call } = job
     const { tags, files } = toExport(request)
     const asked = askedBuild(attributes, tags, cacheSources(request), request.entitlements)
     const session = await this.#sessions.get(request.session, call)
     const signal = AbortSignal.any([call, session.signal])
-    const id = await this.#buildImage({ asked, attributes, session, trace, signal })
+    const building = [...job.inputs].map((input) => this.#buildInput(input))
+    const inputs = new Map(await untilAborted(Promise.all(building), signal))
+    const id = await this.#buildImage({ asked, attributes, inputs, session, trace, signal })
+    job.imageId = id
     if (files !== undefined) return await this.#sendFiles(id, files, session, trace, signal)
     return {
       'containerimage.digest': id,
@@ -198,7 +223,7 @@ export class BuildkitServer {
   }
 
   /** Builds the image. @returns its id. @throws CallFailure */
-  async #buildImage({ asked, attributes, session, trace, signal }: SessionBuild): Promise<string> {
+  async #buildImage({ asked, attributes, inputs, session, trace, signal }: SessionBuild): Promise<string> {
     const files = new ClientFiles(session, trace, asked.dockerfile)
     trace.stopWaitingOn(signal)
     try {
@@ -206,6 +231,7 @@ export class BuildkitServer {
         {
           ...asked,
           context: contextOf(attributes, session, files, signal),
+          contexts: toNamedContexts(attributes, inputs, (name) => files.named(name)),
           credentials: (registry, abort) => fetchCredentials(session, registry, abort),
           secret: (name, abort) => readSecret(session, name, abort),
           sshAgent: (name, abort) => sshAgentOf(session, name, abort),
@@ -264,14 +290,21 @@ export class BuildkitServer {
   ): Promise<FrontendSolveResponse> {
     const job = await this.#jobs.get(jobOf(metadata), signal)
     if (request.definition.length > 0) throw notImplemented('no-such-frontend', 'this engine only builds Dockerfiles')
-    job.options = frontendOptions(request.frontend, request.frontendOptions, request.frontendInputs)
-    return { result: { reference: { id: 'dockerfile' } } }
+    job.options = frontendOptions(request.frontend, request.frontendOptions)
+    for (const [name, definition] of Object.entries(request.frontendInputs))
+      job.inputs.set(name, await this.#jobs.get(toJobId(name, definition), signal))
+    return { result: { reference: { id: 'dockerfile', definition: toDefinition(job.request.ref) } } }
+  }
+
+  async #evaluate({ signal, metadata }: ServedCall): Promise<object> {
+    await this.#buildOnce(await this.#jobs.get(jobOf(metadata), signal))
+    return {}
   }
 
   async #return({ signal, metadata }: ServedCall, { result, error }: ReturnRequest): Promise<object> {
     const job = await this.#jobs.get(jobOf(metadata), signal)
     if (error !== undefined && error.code !== 0) job.asked.reject(new CallFailure(error))
-    else job.asked.resolve((result?.reference?.id ?? '') === '' ? undefined : job.options)
+    else job.asked.resolve((result?.reference?.id ?? '') !== '')
     return {}
   }
 }
@@ -282,7 +315,6 @@ const jobOf = (metadata: Metadata): string => String(metadata.get(BUILD_ID)[0] ?
 function frontendOptions(
   frontend: string,
   options: FrontendAttributes,
-  inputs: Readonly<Record<string, unknown>>,
 ): FrontendAttributes {
   if (frontend !== 'dockerfile.v0')
     throw notImplemented('no-such-frontend', `frontend ${frontend} is not supported (allowed: dockerfile.v0)`)
@@ -291,12 +323,6 @@ function frontendOptions(
     throw notImplemented(
       'no-such-frontend',
       `${request} is not supported: this engine builds Dockerfiles, but does not analyse them`,
-    )
-  const [input] = Object.keys(inputs)
-  if (input !== undefined)
-    throw notImplemented(
-      'no-such-frontend',
-      `the input ${input} is the result of another build, which is not supported`,
     )
   return others
 }

@@ -18,7 +18,7 @@ import { hasCode, messageOf } from '../../../shared/base/errors.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { ProgressMessage } from '../../../shared/api-types/images.ts'
-import type { Instruction } from '../../../runtime/dockerfile/index.ts'
+import type { Instruction } from '../../../shared/dockerfile/index.ts'
 import type { BuildReporter } from '../reporter.ts'
 
 /** Takes a message, and resolves when the client can take more. */

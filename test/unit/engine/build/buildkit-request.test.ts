@@ -52,7 +52,7 @@ test('frontend attributes become build options', () => {
 })
 
 for (const [attributes, message] of [
-  [{ 'context:more': 'local:more' }, /^--build-context more is not supported/],
+  [{ contextsubdir: 'web' }, /^contextsubdir is not supported/],
   [{ 'build-arg:BUILDKIT_SYNTAX': 'x' }, /^BUILDKIT_SYNTAX is not supported/],
   [{ 'no-cache': 'a,b' }, /^--no-cache-filter is not supported/],
   [{ platform: 'linux/amd64,linux/arm64' }, /^cannot build several platforms/],

@@ -1,6 +1,5 @@
-/** Parses a whole Dockerfile into stages and finds the stages that a target needs. */
-import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
+/** Parses a whole Dockerfile into stages. */
+import { invalidArgument, messageOf } from '../base/errors.ts'
 import { readInstruction, type Action, type Instruction } from './instructions.ts'
 import { errorAtLine, MAX_INSTRUCTIONS, readLines } from './lines.ts'
 import type { Escape } from './words.ts'
@@ -21,7 +20,7 @@ export interface Dockerfile {
   readonly gaps: readonly string[]
 }
 
-/** Bounds the linear search in `stageNamed` and the recursion in `neededStages`. Large real files have a hundred. */
+/** Bounds the linear search in `stageNamed` and the recursion in `BuildPlan`. Large real files have a hundred. */
 const MAX_STAGES = 1_000
 
 /** @throws invalid-argument `bad-dockerfile` with the line number */
@@ -96,75 +95,4 @@ export function findTarget(stages: readonly Stage[], target: string): number {
     'no-such-target',
     `target stage "${target}" could not be found (${names.length === 0 ? 'no stage has a name' : `there are: ${names.join(', ')}`})`,
   )
-}
-
-/**
- * Returns the stages that the target depends on, in order, with the target last. Values of global ARGs are used in the
- * names of base images.
- */
-export function neededStages(
-  { stages, escape }: Dockerfile,
-  target: number,
-  lookup: VariableLookup,
-): readonly number[] {
-  const needed = new Set<number>()
-  const work = instructionAllowance()
-  const need = (index: number): void => {
-    const stage = stages[index]
-    if (stage === undefined || needed.has(index)) return
-    needed.add(index)
-    const others = [
-      stageNamed(stages, expandWord(stage.from.base, escape, lookup, work), index, false),
-      ...stage.instructions.flatMap(sourcesOf).map((source) => stageNamed(stages, source, index, true)),
-    ]
-    for (const other of others) if (other !== undefined) need(other)
-  }
-  need(target)
-  return [...needed].sort((a, b) => a - b)
-}
-
-/** Returns the names of the images that the target's stages are based on, copy from, or mount. */
-export function neededImages(dockerfile: Dockerfile, target: number, lookup: VariableLookup): readonly string[] {
-  const { stages, escape } = dockerfile
-  const work = instructionAllowance()
-  const names = neededStages(dockerfile, target, lookup).flatMap((index) => {
-    const base = expandWord(stages[index]?.from.base ?? '', escape, lookup, work)
-    const sources = (stages[index]?.instructions ?? [])
-      .flatMap(sourcesOf)
-      .map((each) => expandWord(each, escape, lookup, work))
-    return [
-      ...(base === 'scratch' || stageNamed(stages, base, index, false) !== undefined ? [] : [base]),
-      ...sources.filter((source) => stageNamed(stages, source, index, true) === undefined),
-    ]
-  })
-  return [...new Set(names)].filter((name) => name !== '')
-}
-
-/**
- * Returns the paths and patterns that the instructions read from the context. Returns undefined when the paths cannot
- * be determined: the whole context is then needed.
- */
-export function contextPaths(instructions: readonly Instruction[]): readonly string[] | undefined {
-  const paths = instructions
-    .flatMap(pathsOf)
-    .map((path) => path.split('/').filter((part) => part !== '' && part !== '.'))
-  const isPlain = (parts: readonly string[]): boolean =>
-    parts.length > 0 && parts.every((part) => part !== '..' && !/[$"'\\]/.test(part))
-  return paths.every(isPlain) ? [...new Set(paths.map((parts) => parts.join('/')))] : undefined
-}
-
-function pathsOf(instruction: Instruction): readonly string[] {
-  if (instruction.is === 'COPY') return instruction.from === '' ? instruction.sources : []
-  if (instruction.is === 'ADD') return instruction.sources.filter((source) => !/^https?:\/\//.test(source))
-  if (instruction.is !== 'RUN') return []
-  return instruction.mounts.flatMap((mount) =>
-    /(?:^|,)(?:from=|type=(?!bind))/.test(mount) ? [] : [/(?:^|,)(?:source|src)=([^,]+)/.exec(mount)?.[1] ?? ''],
-  )
-}
-
-/** Returns the stages and images that an instruction copies files from. */
-function sourcesOf(instruction: Instruction): readonly string[] {
-  if (instruction.is === 'COPY') return instruction.from === '' ? [] : [instruction.from]
-  if (instruction.is !== 'RUN') return []
-  return instruction.mounts.flatMap((mount) => /(?:^|,)from=([^,]+)/.exec(mount)?.[1] ?? [])
 }

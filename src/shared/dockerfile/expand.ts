@@ -3,9 +3,9 @@
  *
  * Source: Dockerfile reference, "Environment replacement"; POSIX shell, "Parameter Expansion".
  */
-import { Allowance } from '../../shared/base/allowance.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { Glob } from '../../shared/base/glob.ts'
+import { Allowance } from '../base/allowance.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { Glob } from '../base/glob.ts'
 import { rawWords, type Escape } from './words.ts'
 
 /**
@@ -41,7 +41,15 @@ export function expandWord(
   lookup: VariableLookup,
   work = instructionAllowance(),
 ): string {
-  return new Expansion(text, escape, lookup, work, 0).whole()
+  const value = new Expansion(text, { escape, lookup, work, hasQuotes: true }, 0).whole()
+  if (value.length > MAX_VALUE_LENGTH)
+    throw bad(`a value has more than ${MAX_VALUE_LENGTH} characters after variable substitution`)
+  return value
+}
+
+/** Expands a here-document of COPY or ADD like a word, but its quotes are text. */
+export function expandDocument(text: string, lookup: VariableLookup, work: Allowance): string {
+  return new Expansion(text, { escape: '\\', lookup, work, hasQuotes: false }, 0).whole()
 }
 
 /** Expands words like `expandWord`. Spaces in an unquoted value separate further words, as in `EXPOSE $PORTS`. */
@@ -59,51 +67,53 @@ export function expandWords(
 
 const bad = (message: string): Error => invalidArgument('bad-substitution', message)
 
-function checkLength(value: string): void {
-  if (value.length > MAX_VALUE_LENGTH)
-    throw bad(`a value has more than ${MAX_VALUE_LENGTH} characters after variable substitution`)
+/** A variable, or a parameter of a shell such as `$1` and `$$`. Those are never set. */
+const NAME = /^(?:\d+|[-@*#?$!]|[\p{L}\p{Nd}_]+)/u
+
+interface Rules {
+  readonly escape: Escape
+  readonly lookup: VariableLookup
+  readonly work: Allowance
+  readonly hasQuotes: boolean
+  /** True in a pattern, where `\*` differs from `*`. */
+  readonly keepsEscapes?: boolean
 }
 
 class Expansion {
   readonly #text: string
-  readonly #escape: Escape
-  readonly #lookup: VariableLookup
-  readonly #work: Allowance
+  readonly #rules: Rules
   readonly #depth: number
   #at = 0
 
-  constructor(text: string, escape: Escape, lookup: VariableLookup, work: Allowance, depth: number) {
+  constructor(text: string, rules: Rules, depth: number) {
     if (depth > DEEPEST_NESTING) throw bad('substitutions are nested too deeply')
     this.#text = text
-    this.#escape = escape
-    this.#lookup = lookup
-    this.#work = work
+    this.#rules = rules
     this.#depth = depth
   }
 
   whole(): string {
-    this.#work.spend(this.#text.length)
+    const { escape, work, hasQuotes } = this.#rules
+    work.spend(this.#text.length)
     let result = ''
     while (this.#at < this.#text.length) {
       const character = this.#text[this.#at] ?? ''
-      if (character === "'") result += this.#singleQuoted()
-      else if (character === '"') result += this.#doubleQuoted()
+      if (hasQuotes && character === "'") result += this.#singleQuoted()
+      else if (hasQuotes && character === '"') result += this.#doubleQuoted()
       else if (character === '$') result += this.#dollar()
-      else if (character === this.#escape) result += this.#escaped()
+      else if (character === escape) result += this.#escaped()
       else {
         result += character
         this.#at += 1
       }
-      checkLength(result)
     }
     return result
   }
 
-  /** Reads an escaped character. An escape at the end of the text is kept. */
   #escaped(): string {
-    const next = this.#text[this.#at + 1]
+    const next = this.#text[this.#at + 1] ?? ''
     this.#at += 2
-    return next ?? this.#escape
+    return this.#rules.keepsEscapes === true ? this.#rules.escape + next : next
   }
 
   #singleQuoted(): string {
@@ -124,48 +134,51 @@ class Expansion {
         return result
       }
       if (character === '$') result += this.#dollar()
-      else if (character === this.#escape) {
+      else if (character === this.#rules.escape) {
         const next = this.#text[this.#at + 1] ?? ''
         // Before any other character the escape is kept, as in a shell.
-        result += next === '"' || next === '$' || next === this.#escape ? next : `${this.#escape}${next}`
+        result += next === '"' || next === '$' || next === this.#rules.escape ? next : `${this.#rules.escape}${next}`
         this.#at += 2
       } else {
         result += character
         this.#at += 1
       }
-      checkLength(result)
     }
     throw bad('unexpected end of statement while looking for matching double-quote')
   }
 
   #dollar(): string {
     if (this.#text[this.#at + 1] === '{') return this.#braces()
-    const [name] = /^(?:[A-Za-z_]\w*|[0-9@*#])/.exec(this.#text.slice(this.#at + 1)) ?? []
+    const [name] = NAME.exec(this.#text.slice(this.#at + 1)) ?? []
     this.#at += 1 + (name?.length ?? 0)
     return name === undefined ? '$' : (this.#valueOf(name) ?? '')
   }
 
   #valueOf(name: string): string | undefined {
-    const value = this.#lookup(name)
-    this.#work.spend(value?.length ?? 0)
+    const value = this.#rules.lookup(name)
+    this.#rules.work.spend(value?.length ?? 0)
     return value
   }
 
   #braces(): string {
     const inner = this.#betweenBraces()
-    const [name = ''] = /^(?:[A-Za-z_]\w*|[0-9@*#])/.exec(inner) ?? []
+    const [name = ''] = NAME.exec(inner) ?? []
     if (name === '') throw bad(`syntax error: bad substitution: \${${inner}}`)
     return this.#modified(name, inner.slice(name.length), inner)
   }
 
-  /** Returns the text between the braces. Inner braces are matched in pairs. */
+  /** Returns the text between the braces. A brace in quotes or of an inner substitution does not end it. */
   #betweenBraces(): string {
     const start = this.#at + 2
     let open = 1
+    let quote = ''
     for (let at = start; at < this.#text.length; at += 1) {
       const character = this.#text[at]
-      if (character === this.#escape) at += 1
-      else if (character === '{') open += 1
+      if (character === this.#rules.escape && quote !== "'") at += 1
+      else if (character === quote) quote = ''
+      else if (quote !== '') continue
+      else if (this.#rules.hasQuotes && (character === '"' || character === "'")) quote = character
+      else if (character === '$' && this.#text[at + 1] === '{') open += 1
       else if (character === '}') open -= 1
       if (open > 0) continue
       this.#at = at + 1
@@ -190,23 +203,24 @@ class Expansion {
     return this.#applyPattern(value ?? '', modifier, inner)
   }
 
-  #inner(word: string): string {
-    return new Expansion(word, this.#escape, this.#lookup, this.#work, this.#depth + 1).whole()
+  #inner(word: string, keepsEscapes = false): string {
+    return new Expansion(word, { ...this.#rules, keepsEscapes }, this.#depth + 1).whole()
   }
 
   #applyPattern(value: string, modifier: string, inner: string): string {
     const [, trim = '', pattern = ''] = /^(##?|%%?)([\s\S]*)$/.exec(modifier) ?? []
-    if (trim !== '') return trimmed(value, trim, this.#pattern(pattern), this.#work)
+    if (trim !== '') return trimmed(value, trim, this.#pattern(pattern), this.#rules.work)
     const [, all = '', from = '', to = ''] = /^\/(\/?)((?:\\.|[^/\\])+)(?:\/([\s\S]*))?$/.exec(modifier) ?? []
     if (from === '') throw bad(`unsupported modifier (${modifier.slice(0, 2)}) in substitution: \${${inner}}`)
-    const replacement = this.#inner(to)
-    return new Glob(this.#pattern(from), { slashes: true }).replace(value, replacement, all === '/', this.#work)
+    const replacement = this.#inner(to, true)
+    return new Glob(this.#pattern(from), { slashes: true }).replace(value, replacement, all === '/', this.#rules.work)
   }
 
   #pattern(word: string): string {
-    const pattern = this.#inner(word)
-    this.#work.spend(PATTERN_WORK * pattern.length)
-    return pattern
+    const pattern = this.#inner(word, true)
+    this.#rules.work.spend(PATTERN_WORK * pattern.length)
+    // Unlike a shell, BuildKit has no sets of characters here.
+    return pattern.replaceAll(/\\.|\[/gs, (found) => (found === '[' ? '\\[' : found))
   }
 }
 

@@ -2,8 +2,8 @@
  * Splits a Dockerfile into instructions of one line each. Handles parser directives, comments, continued lines and
  * here-documents.
  */
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { rawWords, type Escape } from './words.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { rawWords, unquote, type Escape } from './words.ts'
 
 export interface HereDocument {
   /** Word that ends the document. It is also the name of the document's file. */
@@ -32,7 +32,7 @@ export interface DockerfileText {
 const DIRECTIVES = ['escape', 'syntax', 'check']
 const TAKE_DOCUMENTS = /^(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\b/i
 /** Start of a here-document in shell syntax. The leading number is a file descriptor. */
-const DOCUMENT_WORD = /^\d*<<(-?)(["']?)([^<"']+)\2$/
+export const DOCUMENT_WORD = /^\d*<<(-?)([^<]+)$/
 
 /** Limits for a Dockerfile and for one instruction. An image has at most 127 layers, so real files stay far below. */
 export const MAX_INSTRUCTIONS = 5_000
@@ -50,13 +50,14 @@ export function readLines(text: string): DockerfileText {
     .split('\n')
     .map((line) => line.replace(/\r$/, ''))
   const escape = readDirectives(physical)
+  const lastLines = indexLines(text.includes('<<') ? physical : [])
   const lines: Line[] = []
   const warnings: string[] = []
   for (let at = 0; at < physical.length;) {
     const joined = join(physical, at, escape)
-    const documents = TAKE_DOCUMENTS.test(joined.text)
-      ? readDocuments(physical, joined.next, rawWords(joined.text, escape), at + 1)
-      : { found: [], next: joined.next }
+    const isClosed = (name: string): boolean => (lastLines.get(name) ?? 0) >= joined.next
+    const words = TAKE_DOCUMENTS.test(joined.text) ? joinDocumentWords(rawWords(joined.text, escape), isClosed) : []
+    const documents = readDocuments(physical, joined.next, words, at + 1)
     const source = [joined.text, ...physical.slice(joined.next, documents.next)].join('\n')
     if (joined.text.trim() !== '')
       lines.push({ number: joined.first, text: joined.text, documents: documents.found, source })
@@ -120,6 +121,23 @@ function join(physical: readonly string[], start: number, escape: Escape): Joine
   return { text: text.trimEnd(), first: start + 1, next: at + 1, hasGap }
 }
 
+/** Returns the index of the last line with each text. Only lines that can end a here-document count. */
+function indexLines(physical: readonly string[]): ReadonlyMap<string, number> {
+  const indexes = new Map<string, number>()
+  for (const [index, line] of physical.entries()) if (/^\t*\S+$/.test(line)) indexes.set(line.trimStart(), index)
+  return indexes
+}
+
+/** Makes one word of `<< END`, if there is such a document. So `$((1 << 2))` stays a calculation. */
+export function joinDocumentWords(words: readonly string[], exists: (name: string) => boolean): readonly string[] {
+  const joined: string[] = []
+  for (const word of words) {
+    const isName = /^\d*<<-?$/.test(joined.at(-1) ?? '') && exists(unquote(word, '\\'))
+    joined.push(isName ? `${joined.pop() ?? ''}${word}` : word)
+  }
+  return joined
+}
+
 function readDocuments(
   physical: readonly string[],
   start: number,
@@ -129,8 +147,9 @@ function readDocuments(
   const found: HereDocument[] = []
   let at = start
   for (const word of words) {
-    const [whole, dash = '', quote = '', name = ''] = DOCUMENT_WORD.exec(word) ?? []
-    if (whole === undefined) continue
+    const [, dash = '', written] = DOCUMENT_WORD.exec(word) ?? []
+    if (written === undefined) continue
+    const name = unquote(written, '\\')
     const stripTabs = (text: string): string => (dash === '-' ? text.replace(/^\t+/, '') : text)
     if (found.length === MAX_DOCUMENTS)
       throw errorAtLine(line, `more than ${MAX_DOCUMENTS} heredocs in one instruction`)
@@ -143,7 +162,7 @@ function readDocuments(
         .slice(at, end)
         .map((text) => `${stripTabs(text)}\n`)
         .join(''),
-      expands: quote === '',
+      expands: !/["']/.test(written),
     })
     at = end + 1
   }

@@ -1,10 +1,10 @@
 /** Parses the instructions of a Dockerfile, one at a time. Source: Dockerfile reference. */
-import { durationNs } from '../../shared/base/units.ts'
+import { durationNs } from '../base/units.ts'
 import { distance } from 'fastest-levenshtein'
-import { invalidArgument } from '../../shared/base/errors.ts'
-import type { HealthConfig } from '../../shared/api-types/containers.ts'
+import { invalidArgument } from '../base/errors.ts'
+import type { HealthConfig } from '../api-types/containers.ts'
 import { takeFlags, type FlagRules, type InstructionFlags } from './flags.ts'
-import type { HereDocument, Line } from './lines.ts'
+import { DOCUMENT_WORD, joinDocumentWords, type HereDocument, type Line } from './lines.ts'
 import { jsonList, parseList, rawWords, type Escape } from './words.ts'
 
 const TIMES = {
@@ -66,9 +66,15 @@ export interface CommandForm {
 /** Name and value. The value still contains its quotes and variables. */
 export type Pair = readonly [name: string, value: string]
 
+/** One argument of an ARG instruction, with its default. */
+export interface Declaration {
+  readonly name: string
+  readonly value: string | undefined
+}
+
 export type Action =
   | { readonly is: 'FROM'; readonly base: string; readonly name: string; readonly platform: string }
-  | { readonly is: 'ARG'; readonly arguments: readonly { readonly name: string; readonly value: string | undefined }[] }
+  | { readonly is: 'ARG'; readonly arguments: readonly Declaration[] }
   | {
       readonly is: 'RUN'
       readonly command: CommandForm
@@ -94,13 +100,14 @@ export interface CopyAction {
   readonly from: string
   /** `user[:group]`; '' for root. */
   readonly owner: string
-  /** Octal file mode; '' keeps each file's own mode. */
+  /** Octal or symbolic; '' keeps each file's own mode. */
   readonly mode: string
   readonly excluded: readonly string[]
   /** Whether the parent folders of a source are also created in the destination. */
   readonly parents: boolean
-  /** Expected digest of a download, as `sha256:…`. */
+  /** Expected digest of a download, as `sha256:…`, or the start of a repository's commit. */
   readonly checksum: string
+  readonly keepsGitFolder: boolean
   /** Whether archives are unpacked. When undefined, local archives are unpacked and downloaded ones are not. */
   readonly unpack: boolean | undefined
 }
@@ -133,7 +140,7 @@ const COPY_FLAGS = { chown: 'text', chmod: 'text', link: 'flag', exclude: 'list'
 const RULES: Readonly<Record<InstructionName, Rule>> = {
   FROM: { read: from, flags: { platform: 'text' } },
   ARG: { read: argument },
-  RUN: { read: run, flags: { mount: 'list', network: 'text', security: 'text' } },
+  RUN: { read: run, flags: { mount: 'list', network: 'text', security: 'text', device: 'list' } },
   COPY: { read: copy, flags: { ...COPY_FLAGS, from: 'text', parents: 'flag' } },
   ADD: { read: copy, flags: { ...COPY_FLAGS, checksum: 'text', unpack: 'flag', 'keep-git-dir': 'flag' } },
   ENV: { read: ({ rest, escape }) => ({ is: 'ENV', pairs: parsePairs(rest, 'ENV', escape) }) },
@@ -143,8 +150,8 @@ const RULES: Readonly<Record<InstructionName, Rule>> = {
   EXPOSE: { read: ({ rest, escape }) => ({ is: 'EXPOSE', words: rawWords(rest, escape) }) },
   VOLUME: { read: volume },
   WORKDIR: { read: ({ rest }) => ({ is: 'WORKDIR', text: rest }) },
-  USER: { read: ({ rest, escape }) => ({ is: 'USER', text: single(rest, 'USER', escape) }) },
-  STOPSIGNAL: { read: ({ rest, escape }) => ({ is: 'STOPSIGNAL', text: single(rest, 'STOPSIGNAL', escape) }) },
+  USER: { read: ({ rest }) => ({ is: 'USER', text: rest }) },
+  STOPSIGNAL: { read: ({ rest }) => ({ is: 'STOPSIGNAL', text: rest }) },
   MAINTAINER: { read: ({ rest }) => ({ is: 'MAINTAINER', text: rest }) },
   SHELL: { read: shell },
   HEALTHCHECK: {
@@ -188,7 +195,6 @@ function from({ rest, flags, escape }: Body): Action {
     throw bad('FROM requires either one or three arguments')
   if (name !== '' && !/^[a-z][a-z0-9-_.]*$/i.test(name))
     throw bad(`invalid name for build stage: "${name}", name can't start with a number or contain symbols`)
-  if (/^(scratch|context)$/i.test(name)) throw bad(`invalid name for build stage: "${name}" is a reserved name`)
   return { is: 'FROM', base, name: name.toLowerCase(), platform: flags.text('platform') }
 }
 
@@ -207,21 +213,28 @@ function argument({ rest, escape }: Body): Action {
 function parseCommand(text: string): CommandForm {
   const list = jsonList(text)
   if (list !== undefined) return { form: 'exec', words: list }
-  return { form: 'shell', words: text === '' ? [] : [text] }
+  return { form: 'shell', words: [text] }
 }
 
-function run({ rest, flags, line, escape }: Body): Action {
+/** Returns the words of an instruction that can have here-documents. */
+function splitWords({ rest, line, escape }: Body): readonly string[] {
+  return joinDocumentWords(rawWords(rest, escape), (name) => line.documents.some((each) => each.name === name))
+}
+
+function run(body: Body): Action {
+  const { rest, flags, line } = body
   const common = { is: 'RUN', mounts: flags.list('mount'), network: flags.text('network') } as const
   const network = common.network
   if (!['', 'default', 'none', 'host'].includes(network))
     throw bad(`invalid network mode: "${network}" (allowed: default, none, host)`)
   if (!['', 'sandbox'].includes(flags.text('security')))
     throw bad(`security: "${flags.text('security')}" is not supported (allowed: sandbox)`)
+  if (flags.list('device').length > 0) throw bad('RUN --device is not supported: a build gets no devices')
   const [document, ...others] = line.documents
   if (document === undefined) return { ...common, command: parseCommand(rest), script: undefined }
   // When the line holds only a here-document, its content is the script. Otherwise the shell reads the here-document
   // itself.
-  const alone = others.length === 0 && rawWords(rest, escape).length === 1
+  const alone = others.length === 0 && splitWords(body).length === 1
   const text = alone ? document.content : `${rest}\n${line.source.slice(line.text.length + 1)}`
   return {
     ...common,
@@ -230,10 +243,10 @@ function run({ rest, flags, line, escape }: Body): Action {
   }
 }
 
-function copy({ name, rest, flags, line, escape }: Body): Action {
-  const isHereDocument = (word: string): boolean =>
-    line.documents.some((document) => word.endsWith(document.name) && /^\d*<<-?["']?/.test(word))
-  const words = jsonList(rest) ?? rawWords(rest, escape)
+function copy(body: Body): Action {
+  const { name, rest, flags, line } = body
+  const isHereDocument = (word: string): boolean => line.documents.length > 0 && DOCUMENT_WORD.test(word)
+  const words = jsonList(rest) ?? splitWords(body)
   const destination = words.at(-1)
   if (destination === undefined || words.length < 2)
     throw bad(`${name} requires at least two arguments, but only one was provided. Destination could not be determined`)
@@ -251,6 +264,7 @@ function copy({ name, rest, flags, line, escape }: Body): Action {
     excluded: flags.list('exclude'),
     parents: flags.flag('parents') ?? false,
     checksum: flags.text('checksum'),
+    keepsGitFolder: flags.flag('keep-git-dir') ?? false,
     unpack: flags.flag('unpack'),
   }
 }
@@ -272,14 +286,9 @@ export function parsePairs(rest: string, instruction: string, escape: Escape): r
 }
 
 function volume({ rest }: Body): Action {
-  const words = parseList(rest)
+  const words = parseList(rest).map((word) => word.trim())
   if (words.length === 0 || words.includes('')) throw bad('VOLUME specified can not be an empty string')
   return { is: 'VOLUME', words }
-}
-
-function single(rest: string, instruction: string, escape: Escape): string {
-  if (rawWords(rest, escape).length > 1) throw bad(`${instruction} requires exactly one argument`)
-  return rest
 }
 
 function shell({ rest }: Body): Action {

@@ -26,6 +26,22 @@ export function rawWords(text: string, escape: Escape, maxWords = Infinity): rea
   return words
 }
 
+/** Removes the quotes and escapes of a flag, or of the name of a here-document. Variables stay as they are. */
+export function unquote(word: string, escape: Escape): string {
+  let result = ''
+  let quote = ''
+  for (let at = 0; at < word.length; at += 1) {
+    const character = word[at] ?? ''
+    if (character === escape) {
+      at += 1
+      result += word[at] ?? ''
+    } else if (quote === '' && (character === '"' || character === "'")) quote = character
+    else if (character === quote) quote = ''
+    else result += character
+  }
+  return result
+}
+
 /** Parses the JSON form of an instruction. Returns undefined for any other text, which is then a shell command. */
 export function jsonList(text: string): readonly string[] | undefined {
   if (!text.trimStart().startsWith('[')) return undefined

@@ -1,7 +1,6 @@
 /** Parses the flags (`--name=value`) after an instruction's name. */
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { expandWord } from './expand.ts'
-import { rawWords, type Escape } from './words.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { rawWords, unquote, type Escape } from './words.ts'
 
 export type FlagRules = Readonly<Record<string, 'text' | 'flag' | 'list'>>
 
@@ -35,12 +34,10 @@ export function takeFlags(
     const [word = ''] = rawWords(rest, escape, 1)
     rest = rest.slice(word.length).trimStart()
     if (word === '--') break
-    const [, name = '', , value] = /^--([^=]*)(=([\s\S]*))?$/.exec(word) ?? []
+    const [, name = '', , value] = /^--([^=]*)(=([\s\S]*))?$/.exec(unquote(word, escape)) ?? []
     given.set(name, [...(given.get(name) ?? []), checked(instruction, name, value, rules)])
   }
-  // Values with variables keep their quotes: they are expanded later, together with the instruction.
-  const all = (name: string): readonly string[] =>
-    (given.get(name) ?? []).map((value) => (value.includes('$') ? value : expandWord(value, escape, () => undefined)))
+  const all = (name: string): readonly string[] => given.get(name) ?? []
   const flags: InstructionFlags = {
     text: (name) => all(name).at(-1) ?? '',
     flag: (name) => (given.has(name) ? all(name).at(-1) !== 'false' : undefined),
@@ -56,9 +53,9 @@ function checked(instruction: string, name: string, value: string | undefined, r
     throw bad(`unknown flag: --${name} (${instruction} takes ${known.length === 0 ? 'none' : known.join(', ')})`)
   }
   if (kind === 'flag') {
-    if (value !== undefined && value !== 'true' && value !== 'false')
+    if (value !== undefined && !/^(?:true|false)$/i.test(value))
       throw bad(`expecting boolean value for flag --${name}, not: ${value}`)
-    return value ?? 'true'
+    return value?.toLowerCase() ?? 'true'
   }
   if (value === undefined) throw bad(`missing a value on flag: --${name}`)
   return value

@@ -1,9 +1,9 @@
 /** Applies the instructions that only change an image's config. */
-import type { Allowance } from '../../shared/base/allowance.ts'
-import { resolvePath } from '../../shared/base/clean-path.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
-import type { StringSet } from '../../shared/api-types/containers.ts'
-import type { ImageConfig } from '../../shared/api-types/images.ts'
+import type { Allowance } from '../base/allowance.ts'
+import { resolvePath } from '../base/clean-path.ts'
+import { invalidArgument } from '../base/errors.ts'
+import type { StringSet } from '../api-types/containers.ts'
+import type { ImageConfig } from '../api-types/images.ts'
 import { expandWord, expandWords, instructionAllowance, type VariableLookup } from './expand.ts'
 import type { CommandForm, Instruction, Pair } from './instructions.ts'
 import type { Escape } from './words.ts'
@@ -44,6 +44,8 @@ export interface Configured {
   readonly config: ImageConfig
   /** Text of the image's history entry. */
   readonly comment: string
+  /** Names of the variables that an ENV has set. */
+  readonly variables?: readonly string[]
 }
 
 const bad = (message: string): Error => invalidArgument('bad-instruction', message)
@@ -64,7 +66,7 @@ export function configure(
   switch (instruction.is) {
     case 'ENV': {
       const values = pairs(instruction.pairs)
-      return { config: { ...config, Env: withVariables(config.Env ?? [], values) }, comment: describe('ENV', values) }
+      return { config: { ...config, Env: withVariables(config.Env ?? [], values) }, comment: describe('ENV', values), variables: values.map(([name]) => name) }
     }
     case 'LABEL': {
       const values = pairs(instruction.pairs)
@@ -75,7 +77,7 @@ export function configure(
     }
     case 'ARG': {
       const words = instruction.arguments.map(({ name, value }) =>
-        value === undefined ? name : `${name}=${expand(value)}`,
+        value === undefined ? name : `${name}=${value}`,
       )
       return { config, comment: `ARG ${words.join(' ')}` }
     }
@@ -102,14 +104,15 @@ export function configure(
       }
     }
     case 'VOLUME': {
-      const paths = instruction.words.map(expand)
+      const paths = instruction.words.map(expand).filter((path) => path !== '')
       return {
         config: { ...config, Volumes: { ...config.Volumes, ...setOf(paths) } },
         comment: `VOLUME [${paths.join(' ')}]`,
       }
     }
     case 'WORKDIR': {
-      const WorkingDir = resolvePath(config.WorkingDir ?? '/', expand(instruction.text))
+      const path = expand(instruction.text)
+      const WorkingDir = path.startsWith('/') ? path : resolvePath(config.WorkingDir ?? '/', path)
       return { config: { ...config, WorkingDir }, comment: `WORKDIR ${WorkingDir}` }
     }
     case 'USER':
@@ -135,7 +138,7 @@ export function configure(
 
 /** Returns the arguments of a command. The JSON form stays as it is; the shell form is passed to the image's shell. */
 export function commandWords({ form, words }: CommandForm, config: ImageConfig): readonly string[] {
-  if (form === 'exec' || words.length === 0) return words
+  if (form === 'exec') return words
   return [...(config.Shell?.length ? config.Shell : DEFAULT_SHELL), ...words]
 }
 
@@ -158,15 +161,15 @@ const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.
 const PORT_WORK = 40
 
 /**
- * Returns the container ports of `80`, `80/udp` or `8000-8010`, each with its protocol.
+ * Returns the container ports of `80`, `80/udp` or `8000-8010`, each with its protocol. The host's part of `8080:80` is dropped.
  *
  * @throws invalid-argument `bad-instruction`
  */
 function parsePorts(word: string, work: Allowance): readonly string[] {
-  const [, first = '', last = first, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/i.exec(word) ?? []
+  const [, first = '', last = first, protocol = 'tcp'] = /^(?:.*:)?(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp)?)?$/i.exec(word) ?? []
   const from = Number(first)
   const to = Number(last)
-  if (first === '' || from < 1 || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)
+  if (first === '' || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)
   work.spend(PORT_WORK * (to - from + 1))
   return Array.from({ length: to - from + 1 }, (_unused, index) => `${from + index}/${protocol.toLowerCase()}`)
 }

@@ -2,14 +2,17 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import {
-  BuildArguments,
-  contextPaths,
+  BuildPlan,
   expandWord,
-  neededStages,
+  listBuildInputs,
   parseDockerfile,
+  parseMode,
   readMount,
-  findTarget,
-} from '../../../../src/runtime/dockerfile/index.ts'
+} from '../../../../src/shared/dockerfile/index.ts'
+
+const LINUX = { os: 'linux', architecture: 'amd64' }
+const PLAN = { target: '', contexts: [], given: {}, buildPlatform: LINUX, targetPlatform: LINUX }
+const INPUTS = { target: '', args: {}, platform: 'linux/amd64' }
 
 const shownOf = (text: string): readonly string[] =>
   parseDockerfile(text).stages.flatMap(({ from, instructions }) => [
@@ -28,6 +31,8 @@ describe('lines', () => {
       ['FROM a', 'RUN dir C:\\', 'RUN x  y'],
     ],
     ['names may be in small letters, and files from Windows', 'from a\r\nrun x\r\n', ['FROM a', 'RUN x']],
+    ['a here-document may start after a space', 'FROM a\nRUN cat << E\nx\nE', ['FROM a', 'RUN cat << E']],
+    ['a shift is no here-document', 'FROM a\nRUN echo $((1 << 2))', ['FROM a', 'RUN echo $((1 << 2))']],
     ['a syntax line is accepted', '# syntax=docker/dockerfile:1\n# escape=\\\nFROM a', ['FROM a']],
   ] as const)
     test(title, () => assert.deepEqual(shownOf(text), expected))
@@ -141,7 +146,7 @@ COPY --from=other:1 /a /a
 FROM x AS last
 COPY --from=4 /a /a`)
   const needed = (target: string): readonly number[] =>
-    neededStages(dockerfile, findTarget(dockerfile.stages, target), (name) => (name === 'BASE' ? 'tools' : undefined))
+    new BuildPlan(dockerfile, { ...PLAN, target }).needed
   for (const [target, expected] of [
     ['', [0, 1, 3, 4, 5]],
     ['build', [0, 1]],
@@ -152,34 +157,48 @@ COPY --from=4 /a /a`)
       assert.deepEqual(needed(target), expected))
   }
   test('the error for an unknown target lists the stages', () => {
-    assert.throws(() => findTarget(dockerfile.stages, 'nosuch'), {
+    assert.throws(() => needed('nosuch'), {
       message: 'target stage "nosuch" could not be found (there are: tools, build, unused, assets, last)',
     })
   })
 })
 
-test('an ARG applies from its line to the end of its stage; build arguments and ENV override it', () => {
-  const build = new BuildArguments({
-    given: { A: '1', NEVER: '1', http_proxy: 'p', NONE: null },
-    platform: { TARGETARCH: 'amd64' },
-  })
-  build.declareGlobal('VERSION', '7')
-  assert.deepEqual(build.visible([]).shown, [])
-  build.declare('A', 'default')
-  build.declare('B', 'default')
-  build.declare('VERSION', undefined)
-  build.declare('TARGETARCH', undefined)
-  build.declare('C', undefined)
-  assert.deepEqual(build.visible(['B=env']), {
-    shown: [
-      ['A', '1'],
-      ['TARGETARCH', 'amd64'],
-      ['VERSION', '7'],
-    ],
-    hidden: [['http_proxy', 'p']],
-  })
-  assert.deepEqual(build.unused(), ['NEVER'])
-  assert.deepEqual(build.forStage().visible([]).shown, [])
+test('an ARG takes the given value, its default or the global value, and other given arguments are reported', () => {
+  const given = { A: '1', NEVER: '1', http_proxy: 'p', NONE: null, BUILDKIT_INLINE_CACHE: '1' }
+  const known = new BuildPlan(parseDockerfile('ARG V=7\nFROM x AS last'), { ...PLAN, given }).arguments
+  const declare = (name: string, value?: string) => known.declare({ name, value }, (word) => word)
+  assert.deepEqual(
+    [declare('A', 'own'), declare('V', 'own'), declare('V'), declare('TARGETSTAGE'), declare('NONE')],
+    ['1', 'own', '7', 'last', undefined],
+  )
+  assert.deepEqual(known.unused(), ['NEVER'])
+})
+
+test('a named context replaces the stage or image of its name, with all that only they need', () => {
+  const text = `FROM unused AS assets
+    COPY secret /
+    FROM docker.io/library/base:latest AS parent
+    ONBUILD COPY --from=tools /a /
+    FROM parent
+    COPY --from=assets css /`
+  const inputs = listBuildInputs(text, { ...INPUTS, contexts: ['base', 'assets', 'spare'] })
+  assert.deepEqual([inputs.images, inputs.contexts, inputs.paths], [['tools'], ['base', 'assets'], []])
+  assert.deepEqual([inputs.pathsIn('assets'), inputs.pathsIn('base')], [['css'], undefined])
+})
+
+describe('--chmod', () => {
+  for (const [text, before, after] of [
+    ['0640', 0o104755, 0o640],
+    ['+x', 0o100644, 0o755],
+    ['u=rwX,go=rX', 0o100600, 0o644],
+    ['u=rwX,go=rX', 0o100700, 0o755],
+    ['u=rwX,go=rX', 0o040600, 0o755],
+    ['g=u,o=', 0o100604, 0o660],
+    ['ug+s-w,+t', 0o100777, 0o7557],
+  ] as const)
+    test(`${text} turns ${before.toString(8)} into ${after.toString(8)}`, () => assert.equal(parseMode(text)?.(before), after))
+  for (const text of ['888', '17777', 'x', 'u+q', 'u+x,'])
+    test(`${text} is refused`, () => assert.throws(() => parseMode(text), { code: 'bad-mode' }))
 })
 
 describe('mounts of RUN', () => {
@@ -198,11 +217,8 @@ describe('mounts of RUN', () => {
     assert.deepEqual([placed.id, placed.target, placed.required, placed.mode], ['b', '/x/b', true, 0o440])
   })
   for (const [text, message] of [
-    [
-      'type=secret,id=x,env=X',
-      'env of a secret is not supported, because it would be stored on disk; read the mounted file instead',
-    ],
-    ['type=secret', '--mount=type=secret needs a target'],
+    ['type=secret', '--mount=type=secret needs an id'],
+    ['type=cache,target=/c,from=a', /^from and source of a cache mount are not supported/],
     ['type=cache', '--mount=type=cache needs a target'],
     [
       'type=tmpfs,target=/a,from=b',
@@ -225,6 +241,6 @@ describe('paths used from the context', () => {
     ['RUN --mount=target=/src true', undefined],
   ] as const)
     test(JSON.stringify(text), () =>
-      assert.deepEqual(contextPaths(parseDockerfile(`FROM x\n${text}`).stages[0]?.instructions ?? []), paths),
+      assert.deepEqual(listBuildInputs(`FROM x\n${text}`, INPUTS).paths, paths),
     )
 })
