@@ -18,7 +18,7 @@ run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
   sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest-data slowest-stacks slowest-cluster
-  long-data long-replication long-stacks long-machines long-cluster long-undo openapi
+  long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
 step_of() {
@@ -49,6 +49,7 @@ command_of() {
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;
     chaos-replicated) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $minutes --seed $((seed + 1)) --driver replicated" ;;
     seeded) echo "$seeded $run_tests $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
+    dockerfiles) echo "FIRST_SEED=$seed CASES=$((30 * minutes)) test/kit/own-machine.sh dockerfiles-$seed node --test test/integration/daemon/dockerfiles.test.ts" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
     escape-runc | apps) echo "$seeded $run_tests $1" ;;

@@ -254,6 +254,8 @@ export class Daemon {
       this.socket,
       '-X',
       'POST',
+      '--header',
+      'Content-Type: application/x-tar',
       '--data-binary',
       `@${archive}`,
       `http://engine/images/create?${query.toString()}`,

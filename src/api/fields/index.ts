@@ -54,7 +54,12 @@ const BUILD_FIELDS: readonly Field[] = fieldsUnder('', [
   ['dockerfile', 'text', 'path of the Dockerfile in the context'],
   ['t', 'texts', 'names of the image'],
   ['remote', 'text', 'URL of an archive, a Dockerfile or a git repository to use as context'],
-  ['contexts', 'labels', 'named contexts (Essaim): `docker-image://IMAGE`, a URL, or `./FOLDER` of the archive; the main context is then its folder `context`', { test: 'test/integration/daemon/buildkit.test.ts' }],
+  [
+    'contexts',
+    'labels',
+    'named contexts (Essaim): `docker-image://IMAGE`, a URL, or `./FOLDER` of the archive; the main context is then its folder `context`',
+    { test: 'test/integration/daemon/buildkit.test.ts' },
+  ],
   ['q', 'flag', 'prints only the image id, unless the build fails'],
   ['nocache', 'flag', 'does not use the build cache'],
   ['cachefrom', 'texts', 'local images to use as cache'],

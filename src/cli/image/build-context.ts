@@ -73,7 +73,8 @@ async function listMain(folder: string, file: string | undefined, stdin: Readabl
   const found = dockerfileIn(folder, file)
   const ownIgnored = readIfPresent(`${resolve(folder, found)}.dockerignore`)
   // On Windows, there is no relative path to another drive.
-  if (found.startsWith('..') || isAbsolute(found)) return withExtra(folder, readFileSync(resolve(folder, found)), ownIgnored)
+  if (found.startsWith('..') || isAbsolute(found))
+    return withExtra(folder, readFileSync(resolve(folder, found)), ownIgnored)
   const dockerfile = found.replaceAll(sep, '/')
   const forEngine = ['.dockerignore', dockerfile, `${dockerfile}.dockerignore`]
   return { files: listContext(folder, forEngine, ownIgnored), dockerfile }
@@ -128,7 +129,11 @@ function isArchive(head: Buffer): boolean {
 }
 
 /** @param always paths that are sent although they are ignored */
-function listContext(folder: string, always: readonly string[], ignored = readIfPresent(join(folder, '.dockerignore'))): Iterable<PackedFile> {
+function listContext(
+  folder: string,
+  always: readonly string[],
+  ignored = readIfPresent(join(folder, '.dockerignore')),
+): Iterable<PackedFile> {
   return listNames(folder, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
 }
 

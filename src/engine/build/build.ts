@@ -95,8 +95,7 @@ function readDockerfile(text: string, name: string): Dockerfile {
 
 /** Converts `--label` to instructions for the end of the target stage. */
 function toLabelInstructions(labels: Readonly<Record<string, string>>, escape: Escape): readonly Instruction[] {
-  const literal = (text: string): string =>
-    text.replaceAll(/[^\w.:/@,-]/g, (character) => `${escape}${character}`)
+  const literal = (text: string): string => text.replaceAll(/[^\w.:/@,-]/g, (character) => `${escape}${character}`)
   return Object.entries(labels)
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, value]): Instruction => ({

@@ -113,9 +113,7 @@ async function unpackWithTar(
     errorPrefix: `${options.instruction} failed: `,
     signal: options.signal,
   })
-  await withFolders(staging, tree, destination, options, (from, to) =>
-    copyTree(from, to, { signal: options.signal }),
-  )
+  await withFolders(staging, tree, destination, options, (from, to) => copyTree(from, to, { signal: options.signal }))
 }
 
 function attributesOf({ owner = ROOT, keepsOwners, mode, signal }: CopyInstructionOptions): TreeCopyOptions {
@@ -149,7 +147,11 @@ async function withFolders(
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
-export function openDestination(tree: string, destination: string, options: Pick<CopyInstructionOptions, 'instruction' | 'owner'>): number {
+export function openDestination(
+  tree: string,
+  destination: string,
+  options: Pick<CopyInstructionOptions, 'instruction' | 'owner'>,
+): number {
   try {
     return withRoot(tree, (root) => openNewFolder(root, resolveInRoot(root, destination), options.owner))
   } catch (cause) {

@@ -43,7 +43,8 @@ export async function gatherSources(
     }
     if (action.checksum !== '') await parts.reporter.warn(`--checksum does not apply to ${word}, which is no URL`)
     search ??= new Search(await parts.treeOf(action.from), options)
-    for (const source of await search.find(word)) gathered.push({ source, unpacks: action.unpack ?? action.is === 'ADD' })
+    for (const source of await search.find(word))
+      gathered.push({ source, unpacks: action.unpack ?? action.is === 'ADD' })
   }
   for (const document of action.documents)
     gathered.push({ source: await writeDocument(document, parts, options), unpacks: false })
@@ -59,7 +60,12 @@ async function isRemote(word: string, action: CopyAction, { treeOf }: GatherPart
   return /^https?:\/\//.test(word) || isRepository(word)
 }
 
-async function download(url: string, action: CopyAction, parts: GatherParts, options: SourceOptions): Promise<CopySource> {
+async function download(
+  url: string,
+  action: CopyAction,
+  parts: GatherParts,
+  options: SourceOptions,
+): Promise<CopySource> {
   const { scratch, signal, loopback } = parts
   const checksum = parts.expand(action.checksum)
   const folder = await mkdtemp(join(scratch, 'remote-'))

@@ -50,10 +50,17 @@ export async function prepareMounts(requests: readonly RunMount[], parts: StageP
     // All steps lock caches in the same order, so that two of them never wait for each other.
     for (const requested of visible.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
       if (requested.type === 'ssh') prepared.set(requested, await agentMount(requested, parts, releases))
-      else if (requested.type !== 'secret') prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
+      else if (requested.type !== 'secret')
+        prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
     }
     const agentSocket = requests.find((each) => each.type === 'ssh' && prepared.get(each) !== undefined)?.target
-    return { mounts: requests.flatMap((each) => prepared.get(each) ?? []), memoryFiles, secretEnv, agentSocket, [Symbol.dispose]: release }
+    return {
+      mounts: requests.flatMap((each) => prepared.get(each) ?? []),
+      memoryFiles,
+      secretEnv,
+      agentSocket,
+      [Symbol.dispose]: release,
+    }
   } catch (error) {
     release()
     throw error
@@ -68,7 +75,10 @@ function lockedOnce(requested: RunMount, before: readonly RunMount[]): RunMount 
 
 const NEEDS_SESSION = 'it needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1'
 
-async function readSecret({ id, required }: RunMount, { request, signal }: StageParts): Promise<Uint8Array | undefined> {
+async function readSecret(
+  { id, required }: RunMount,
+  { request, signal }: StageParts,
+): Promise<Uint8Array | undefined> {
   const data = await request.secret?.(id, signal)
   if (data !== undefined || !required) return data
   const advice = request.secret === undefined ? NEEDS_SESSION : `--secret id=${id},src=FILE gives it`

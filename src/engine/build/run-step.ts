@@ -71,7 +71,11 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
         container,
         hostname,
         command: script === undefined ? command : scriptCommand(script, scope.config),
-        env: [...values, ...parts.arguments.proxies().map(formatVariable), ...listDefaults(scope, prepared.agentSocket)],
+        env: [
+          ...values,
+          ...parts.arguments.proxies().map(formatVariable),
+          ...listDefaults(scope, prepared.agentSocket),
+        ],
         mounts: [...prepared.mounts, ...(script === undefined ? [] : [mountScript(script, parts.scratch)])],
         memoryFiles: prepared.memoryFiles,
         secretEnv: prepared.secretEnv,

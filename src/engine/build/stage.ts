@@ -61,7 +61,11 @@ export class StageRun {
   /** Set after the first step that is not in the cache: no later step can be there. */
   #cacheEnded: boolean
 
-  constructor(context: StageParts, { imageId, config, declared = [], isSaved = imageId !== '' }: StageState, platform: OciPlatform) {
+  constructor(
+    context: StageParts,
+    { imageId, config, declared = [], isSaved = imageId !== '' }: StageState,
+    platform: OciPlatform,
+  ) {
     this.#context = context
     this.#imageId = imageId
     this.#config = variablesOf(config).has('PATH') ? config : { ...config, Env: [...(config.Env ?? []), DEFAULT_PATH] }
@@ -154,7 +158,11 @@ export class StageRun {
     if (instruction.is === 'ARG') this.#declare(instruction.arguments)
     if (instruction.is === 'CMD') this.#commandSet = true
     if (instruction.is === 'MAINTAINER') this.#author = instruction.text
-    const { config, comment, variables = [] } = configure(this.#config, instruction, {
+    const {
+      config,
+      comment,
+      variables = [],
+    } = configure(this.#config, instruction, {
       escape,
       lookup: this.#lookup,
       commandSet: this.#commandSet,

@@ -81,7 +81,10 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
     rootfs: prepared.rootfs,
     readOnlyRoot: hostConfig.ReadonlyRootfs,
     args: init ? [INIT_IN_CONTAINER, '--', ...command] : command,
-    env: withoutRemoved(environment(mergeEnvironment(prepared.linkEnvironment, config.Env), config.Hostname, config.Tty, user.home), config.Env),
+    env: withoutRemoved(
+      environment(mergeEnvironment(prepared.linkEnvironment, config.Env), config.Hostname, config.Tty, user.home),
+      config.Env,
+    ),
     cwd: config.WorkingDir || '/',
     user,
     terminal: config.Tty,

@@ -66,7 +66,11 @@ export function configure(
   switch (instruction.is) {
     case 'ENV': {
       const values = pairs(instruction.pairs)
-      return { config: { ...config, Env: withVariables(config.Env ?? [], values) }, comment: describe('ENV', values), variables: values.map(([name]) => name) }
+      return {
+        config: { ...config, Env: withVariables(config.Env ?? [], values) },
+        comment: describe('ENV', values),
+        variables: values.map(([name]) => name),
+      }
     }
     case 'LABEL': {
       const values = pairs(instruction.pairs)
@@ -76,9 +80,7 @@ export function configure(
       }
     }
     case 'ARG': {
-      const words = instruction.arguments.map(({ name, value }) =>
-        value === undefined ? name : `${name}=${value}`,
-      )
+      const words = instruction.arguments.map(({ name, value }) => (value === undefined ? name : `${name}=${value}`))
       return { config, comment: `ARG ${words.join(' ')}` }
     }
     case 'CMD': {
@@ -166,7 +168,8 @@ const PORT_WORK = 40
  * @throws invalid-argument `bad-instruction`
  */
 function parsePorts(word: string, work: Allowance): readonly string[] {
-  const [, first = '', last = first, protocol = 'tcp'] = /^(?:.*:)?(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp)?)?$/i.exec(word) ?? []
+  const [, first = '', last = first, protocol = 'tcp'] =
+    /^(?:.*:)?(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp)?)?$/i.exec(word) ?? []
   const from = Number(first)
   const to = Number(last)
   if (first === '' || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)

@@ -12,6 +12,14 @@ export { readInstruction, type CopyAction, type Declaration, type Instruction, t
 export { readLines, type HereDocument } from './lines.ts'
 export { parseMode, type ModeChange } from './mode.ts'
 export { readMount, type RunMount } from './mount.ts'
-export { BuildPlan, listBuildInputs, listReads, MAIN_CONTEXT, toContextName, type BuildInputs, type Origin } from './plan.ts'
+export {
+  BuildPlan,
+  listBuildInputs,
+  listReads,
+  MAIN_CONTEXT,
+  toContextName,
+  type BuildInputs,
+  type Origin,
+} from './plan.ts'
 export { parseDockerfile, parseTriggers, type Dockerfile, type Stage } from './stages.ts'
 export type { Escape } from './words.ts'

@@ -170,7 +170,14 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     await build('-t', 'newer', contextOf({ ...files, Dockerfile }))
     const listed = await run('newer', "cd /o; stat -c '%n %a' private/b $(busybox find * -type f)")
     assert.deepEqual(listed.split('\n').sort(), [
-      'all/a/b/c.json 644', 'all/top.json 644', 'pivot/b/d.txt 644', 'private/b 700', 'private/b/c.json 600', 'private/b/d.txt 600', 'some/top.json 644', 'x 755',
+      'all/a/b/c.json 644',
+      'all/top.json 644',
+      'pivot/b/d.txt 644',
+      'private/b 700',
+      'private/b/c.json 600',
+      'private/b/d.txt 600',
+      'some/top.json 644',
+      'x 755',
     ])
   })
 
@@ -187,7 +194,10 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   test('a target of bake starts from the result of another one, and fails with it', async () => {
     const parent = contextOf({ Dockerfile: 'FROM box:1\nARG V\nENV V=$V\nRUN [ $V != bad ] && echo $V >/v' })
     const child = contextOf({ Dockerfile: 'FROM shared\nCOPY --from=shared /v /w' })
-    const target = { parent: { context: parent }, child: { context: child, contexts: { shared: 'target:parent' }, tags: ['linked'] } }
+    const target = {
+      parent: { context: parent },
+      child: { context: child, contexts: { shared: 'target:parent' }, tags: ['linked'] },
+    }
     const bake = (value: string): Promise<CommandResult> =>
       tryDocker(['buildx', 'bake', '-f', '-', '--set', `parent.args.V=${value}`, 'child'], JSON.stringify({ target }))
     for (const value of ['1', '2']) {
@@ -201,7 +211,10 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
   })
 
   test('docker compose builds with additional_contexts', async () => {
-    const web = { image: 'composed', build: { context: 'web', additional_contexts: { lib: './lib', base: 'docker-image://box:1' } } }
+    const web = {
+      image: 'composed',
+      build: { context: 'web', additional_contexts: { lib: './lib', base: 'docker-image://box:1' } },
+    }
     const project = contextOf({
       'compose.yaml': JSON.stringify({ name: 'more', services: { web } }),
       'web/Dockerfile': 'FROM base\nCOPY --from=lib a /',

@@ -314,9 +314,8 @@ FROM scratch AS web
 COPY --from=more /a /
 COPY --from=0 /a /
 COPY --from=ghcr.io/astral-sh/uv /uv /`
-  assert.deepEqual(listBuildInputs(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }).images.toSorted(), [
-    'alpine:3',
-    'ghcr.io/astral-sh/uv',
-    'node:24-arm64',
-  ])
+  assert.deepEqual(
+    listBuildInputs(dockerfile, { target: 'web', args: { NODE: '24' }, platform: 'linux/arm64' }).images.toSorted(),
+    ['alpine:3', 'ghcr.io/astral-sh/uv', 'node:24-arm64'],
+  )
 })

@@ -94,7 +94,13 @@ export class ClientFiles implements ContextSource {
     }
   }
 
-  async #receive(name: string, ignored: string, folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
+  async #receive(
+    name: string,
+    ignored: string,
+    folder: string,
+    paths: readonly string[] | undefined,
+    signal: AbortSignal,
+  ): Promise<string> {
     return await this.#trace.within(`${toTitle(name)} load build context`, async (status) => {
       const progress = (bytes: number): void => status('transferring context:', bytes, false)
       const { bytes, version } = await receiveFolder(this.#session, {

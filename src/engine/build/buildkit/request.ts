@@ -83,7 +83,11 @@ function check(name: string, value: string): void {
     )
   if (name === 'platform' && value.includes(','))
     throw notImplemented('no-such-attribute', `cannot build several platforms at once: ${value}`)
-  if (!PLAIN.has(name) && !/^(?:build-arg|label|context):/.test(name) && !WITHOUT_EFFECT.some((each) => each.test(name)))
+  if (
+    !PLAIN.has(name) &&
+    !/^(?:build-arg|label|context):/.test(name) &&
+    !WITHOUT_EFFECT.some((each) => each.test(name))
+  )
     throw notImplemented('no-such-attribute', `${name} is not supported by this engine's builder`)
 }
 

@@ -48,7 +48,14 @@ import { Trace } from './trace.ts'
 const REMEMBERED_MS = 30_000
 const BUILD_ID = 'buildkit-controlapi-buildid'
 
-const CAPABILITIES = ['solve.base', 'return', 'proto.refarray', 'reference.output', 'frontend.inputs', 'gateway.evaluate']
+const CAPABILITIES = [
+  'solve.base',
+  'return',
+  'proto.refarray',
+  'reference.output',
+  'frontend.inputs',
+  'gateway.evaluate',
+]
 
 type ExporterResponse = Readonly<Record<string, string>>
 
@@ -141,7 +148,14 @@ export class BuildkitServer {
 
   async #solve({ signal }: ServedCall, request: SolveRequest): Promise<SolveResponse> {
     const { clock } = this.#parts
-    const job: Job = { request, signal, inputs: new Map(), trace: new Trace(clock), asked: Promise.withResolvers(), ended: Promise.withResolvers() }
+    const job: Job = {
+      request,
+      signal,
+      inputs: new Map(),
+      trace: new Trace(clock),
+      asked: Promise.withResolvers(),
+      ended: Promise.withResolvers(),
+    }
     // A rejection may come when nobody waits for this promise. It must not end the process.
     job.asked.promise.catch(() => undefined)
     signal.addEventListener('abort', () => job.asked.reject(signal.reason), { once: true })
@@ -312,10 +326,7 @@ export class BuildkitServer {
 const jobOf = (metadata: Metadata): string => String(metadata.get(BUILD_ID)[0] ?? '')
 
 /** Checks the frontend and returns its options. @throws not-implemented `no-such-frontend` */
-function frontendOptions(
-  frontend: string,
-  options: FrontendAttributes,
-): FrontendAttributes {
+function frontendOptions(frontend: string, options: FrontendAttributes): FrontendAttributes {
   if (frontend !== 'dockerfile.v0')
     throw notImplemented('no-such-frontend', `frontend ${frontend} is not supported (allowed: dockerfile.v0)`)
   const { requestid: request, ...others } = options

@@ -145,8 +145,7 @@ RUN --mount=type=bind,from=assets,target=/m true
 COPY --from=other:1 /a /a
 FROM x AS last
 COPY --from=4 /a /a`)
-  const needed = (target: string): readonly number[] =>
-    new BuildPlan(dockerfile, { ...PLAN, target }).needed
+  const needed = (target: string): readonly number[] => new BuildPlan(dockerfile, { ...PLAN, target }).needed
   for (const [target, expected] of [
     ['', [0, 1, 3, 4, 5]],
     ['build', [0, 1]],
@@ -196,7 +195,8 @@ describe('--chmod', () => {
     ['g=u,o=', 0o100604, 0o660],
     ['ug+s-w,+t', 0o100777, 0o7557],
   ] as const)
-    test(`${text} turns ${before.toString(8)} into ${after.toString(8)}`, () => assert.equal(parseMode(text)?.(before), after))
+    test(`${text} turns ${before.toString(8)} into ${after.toString(8)}`, () =>
+      assert.equal(parseMode(text)?.(before), after))
   for (const text of ['888', '17777', 'x', 'u+q', 'u+x,'])
     test(`${text} is refused`, () => assert.throws(() => parseMode(text), { code: 'bad-mode' }))
 })
@@ -240,7 +240,5 @@ describe('paths used from the context', () => {
     ['COPY ["a b", "/"]', ['a b']],
     ['RUN --mount=target=/src true', undefined],
   ] as const)
-    test(JSON.stringify(text), () =>
-      assert.deepEqual(listBuildInputs(`FROM x\n${text}`, INPUTS).paths, paths),
-    )
+    test(JSON.stringify(text), () => assert.deepEqual(listBuildInputs(`FROM x\n${text}`, INPUTS).paths, paths))
 })

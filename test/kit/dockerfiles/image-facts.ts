@@ -1,0 +1,80 @@
+/** Describes an image by what its containers get: its config, and each file with its owner and mode. */
+import { hash } from 'node:crypto'
+import { posix } from 'node:path'
+import { Parser, type ReadEntry } from 'tar'
+
+/** Keys are the paths of files, and the fields of the config. */
+export type ImageFacts = Readonly<Record<string, string>>
+
+type Archive = ReadonlyMap<string, { readonly entry: ReadEntry; readonly chunks: readonly Buffer[] }>
+
+/** Only Windows reads this field. */
+const IGNORED_FIELD = 'ArgsEscaped'
+/** Longer files are shown by their digest. */
+const MAX_SHOWN_BYTES = 2_000
+
+const toPath = (name: string): string => posix.resolve('/', name)
+
+function readArchive(data: Buffer): Promise<Archive> {
+  const entries = new Map<string, { entry: ReadEntry; chunks: Buffer[] }>()
+  const onReadEntry = (entry: ReadEntry): void => {
+    const chunks: Buffer[] = []
+    entries.set(toPath(entry.path), { entry, chunks })
+    entry.on('data', (chunk) => chunks.push(chunk))
+  }
+  return new Promise((resolve, reject) => {
+    const parser = new Parser({ onReadEntry })
+    parser.on('end', () => resolve(entries))
+    parser.on('error', reject)
+    parser.end(data)
+  })
+}
+
+const contentOf = (archive: Archive, name: string): Buffer => Buffer.concat(archive.get(toPath(name))!.chunks)
+
+function describeEntry(layer: Archive, path: string): string {
+  const { type, mode = 0, uid = 0, gid = 0, linkpath = '' } = layer.get(path)!.entry
+  if (type === 'Link') return describeEntry(layer, toPath(linkpath))
+  const content = contentOf(layer, path)
+  const shown = content.length > MAX_SHOWN_BYTES ? hash('sha1', content) : content.toString()
+  return `${type} ${mode.toString(8)} ${uid}:${gid} ${linkpath}${shown}`
+}
+
+function applyLayer(files: Map<string, string>, layer: Archive): void {
+  const empty = (folder: string): void => {
+    for (const path of files.keys()) if (path.startsWith(`${folder}/`)) files.delete(path)
+  }
+  for (const [path, { entry }] of layer) {
+    const replaced = path.replace('/.wh.', '/')
+    files.delete(replaced)
+    if (entry.type !== 'Directory') empty(path.endsWith('/.wh..wh..opq') ? posix.dirname(path) : replaced)
+  }
+  for (const path of layer.keys())
+    if (path !== '/' && !path.includes('/.wh.')) files.set(path, describeEntry(layer, path))
+}
+
+/** Sorts keys, and leaves out the numbers that are 0. */
+function normalise(_key: string, value: unknown): unknown {
+  if (value === 0) return undefined
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+}
+
+/** @param saved the output of `docker save` */
+export async function describeImage(saved: Buffer): Promise<ImageFacts> {
+  const archive = await readArchive(saved)
+  const readJson = <T>(name: string): T => JSON.parse(contentOf(archive, name).toString()) as T
+  const [{ Config, Layers }] = readJson<[{ Config: string; Layers: string[] | null }]>('manifest.json')
+  const facts = new Map<string, string>()
+  for (const layer of Layers ?? []) applyLayer(facts, await readArchive(contentOf(archive, layer)))
+  const {
+    config,
+    author = '',
+    architecture,
+  } = readJson<{ config: object; author?: string; architecture: string }>(Config)
+  for (const [field, value] of Object.entries({ ...config, author, architecture })) {
+    const text = JSON.stringify(value, normalise)
+    if (field !== IGNORED_FIELD && !['null', '""', '[]', '{}', 'false'].includes(text)) facts.set(field, text)
+  }
+  return Object.fromEntries(facts)
+}
