@@ -14,7 +14,7 @@ import {
   type Dockerfile,
   type Escape,
   type Instruction,
-  type Origin,
+  type FileOrigin,
 } from '../../shared/dockerfile/index.ts'
 import type { ResolvedImage } from '../../runtime/image/contract.ts'
 import { familiarString, parseReference, withDefaultTag, type ImageTree } from '../../runtime/image/index.ts'
@@ -228,7 +228,7 @@ class Build {
   }
 
   /** Runs the ONBUILD instructions of the base. */
-  async #runTriggers(run: StageRun, base: Origin, { reporter }: Running): Promise<void> {
+  async #runTriggers(run: StageRun, base: FileOrigin, { reporter }: Running): Promise<void> {
     const triggers = run.dropTriggers()
     if (triggers.length === 0) return
     await reporter.triggers(triggers.length)
@@ -243,7 +243,7 @@ class Build {
   }
 
   /** Returns the name of a context that consists of files. Returns undefined for every kind of image. */
-  #filesNameOf(origin: Origin): string | undefined {
+  #filesNameOf(origin: FileOrigin): string | undefined {
     return origin.kind === 'context' && !isNamedImage(this.#named(origin.name)) ? origin.name : undefined
   }
 
@@ -259,7 +259,7 @@ class Build {
     return folder
   }
 
-  async #stateOf(origin: Origin, platform: string, running: Running): Promise<StageState> {
+  async #stateOf(origin: FileOrigin, platform: string, running: Running): Promise<StageState> {
     if (origin.kind === 'scratch') return SCRATCH
     if (origin.kind === 'stage') return await this.#earlierStage(origin.index, running)
     if (origin.kind === 'image') return await this.#image(origin.name, platform, running)
@@ -315,7 +315,7 @@ class Build {
   }
 
   /** Returns the folder from which an instruction reads: the context, another stage or an image. */
-  async #treeOf(origin: Origin, running: Running, forContainer: boolean): Promise<string> {
+  async #treeOf(origin: FileOrigin, running: Running, forContainer: boolean): Promise<string> {
     const context = this.#filesNameOf(origin)
     if (context !== undefined) {
       const folder = await this.#folderOf(context)
@@ -332,7 +332,7 @@ class Build {
     return (await tree).folder
   }
 
-  async #source(origin: Origin, running: Running): Promise<StageState> {
+  async #source(origin: FileOrigin, running: Running): Promise<StageState> {
     try {
       return await this.#stateOf(origin, this.#parts.request.platform, running)
     } catch (cause) {

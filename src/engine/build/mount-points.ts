@@ -7,7 +7,7 @@ import type { BuildImages } from '../../runtime/image/index.ts'
 import { followLinks, openFolderAt, toBytes, within, withRoot } from '../../runtime/tree/index.ts'
 
 /** A target that the image lacks. All names are byte strings. */
-export interface MountPoint {
+export interface NewMountPoint {
   /** The last folder on its way that the image has. The path has no links. */
   readonly folder: string
   readonly missing: readonly string[]
@@ -18,7 +18,7 @@ export async function listMountPoints(
   images: BuildImages,
   imageId: string,
   mounts: readonly RunMount[],
-): Promise<readonly MountPoint[]> {
+): Promise<readonly NewMountPoint[]> {
   if (mounts.length === 0) return []
   const tree = await images.openImage(imageId, false)
   try {
@@ -30,7 +30,7 @@ export async function listMountPoints(
 }
 
 /** Removes the mount points from a container's changes. Those that the command has filled belong to the image. */
-export function removeMountPoints(changes: string, points: readonly MountPoint[]): void {
+export function removeMountPoints(changes: string, points: readonly NewMountPoint[]): void {
   withRoot(changes, (root) => {
     for (const { folder, missing } of points) {
       const names = [...missing]

@@ -12,7 +12,7 @@ import {
   instructionAllowance,
   type ConfigInstruction,
   type CopyAction,
-  type Declaration,
+  type ArgumentDeclaration,
   type Instruction,
   type Pair,
   type VariableLookup,
@@ -181,7 +181,7 @@ export class StageRun {
   }
 
   /** Declares build arguments. Each may use those before it. */
-  #declare(declarations: readonly Declaration[]): void {
+  #declare(declarations: readonly ArgumentDeclaration[]): void {
     const expand = this.#expander()
     for (const declaration of declarations) {
       const value = this.#context.arguments.declare(declaration, expand)

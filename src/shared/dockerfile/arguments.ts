@@ -5,7 +5,7 @@
  */
 import type { OciPlatform } from '../api-types/images.ts'
 import { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
-import type { Declaration, Pair } from './instructions.ts'
+import type { ArgumentDeclaration, Pair } from './instructions.ts'
 import type { Dockerfile } from './stages.ts'
 
 const PROXY = /^(?:https?|ftp|no|all)_proxy$/i
@@ -45,7 +45,7 @@ export class BuildArguments {
   readonly global: VariableLookup = (name) => this.#globals.get(name)
 
   /** Returns the value that an ARG sets: the given one, its default, or the global one. Without any, it sets nothing. */
-  declare({ name, value }: Declaration, expand: (word: string) => string): string | undefined {
+  declare({ name, value }: ArgumentDeclaration, expand: (word: string) => string): string | undefined {
     this.#used.add(name)
     return this.#given.get(name) ?? (value === undefined ? this.global(name) : expand(value))
   }

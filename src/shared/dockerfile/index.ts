@@ -8,7 +8,13 @@
 export type { BuildArguments } from './arguments.ts'
 export { commandWords, configure, configures, DEFAULT_SHELL, type ConfigInstruction } from './configure.ts'
 export { expandDocument, expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
-export { readInstruction, type CopyAction, type Declaration, type Instruction, type Pair } from './instructions.ts'
+export {
+  readInstruction,
+  type CopyAction,
+  type ArgumentDeclaration,
+  type Instruction,
+  type Pair,
+} from './instructions.ts'
 export { readLines, type HereDocument } from './lines.ts'
 export { parseMode, type ModeChange } from './mode.ts'
 export { readMount, type RunMount } from './mount.ts'
@@ -19,7 +25,7 @@ export {
   MAIN_CONTEXT,
   toContextName,
   type BuildInputs,
-  type Origin,
+  type FileOrigin,
 } from './plan.ts'
 export { parseDockerfile, parseTriggers, type Dockerfile, type Stage } from './stages.ts'
 export type { Escape } from './words.ts'

@@ -67,14 +67,14 @@ export interface CommandForm {
 export type Pair = readonly [name: string, value: string]
 
 /** One argument of an ARG instruction, with its default. */
-export interface Declaration {
+export interface ArgumentDeclaration {
   readonly name: string
   readonly value: string | undefined
 }
 
 export type Action =
   | { readonly is: 'FROM'; readonly base: string; readonly name: string; readonly platform: string }
-  | { readonly is: 'ARG'; readonly arguments: readonly Declaration[] }
+  | { readonly is: 'ARG'; readonly arguments: readonly ArgumentDeclaration[] }
   | {
       readonly is: 'RUN'
       readonly command: CommandForm

@@ -11,7 +11,7 @@ import { findTarget, parseDockerfile, parseTriggers, stageNamed, type Dockerfile
 export const MAIN_CONTEXT = ''
 
 /** What a name in `FROM` or `--from` means. */
-export type Origin =
+export type FileOrigin =
   | { readonly kind: 'scratch' }
   | { readonly kind: 'stage'; readonly index: number }
   | { readonly kind: 'image' | 'context'; readonly name: string }
@@ -104,7 +104,7 @@ export class BuildPlan implements BuildInputs {
   }
 
   /** Returns what a stage starts from. @throws invalid-argument `bad-dockerfile`, `bad-substitution` */
-  baseOf(index: number): Origin {
+  baseOf(index: number): FileOrigin {
     const replacement = this.#replacementOf(index)
     if (replacement !== undefined) return replacement
     const { base = '', line = 0 } = this.stages[index]?.from ?? {}
@@ -114,22 +114,22 @@ export class BuildPlan implements BuildInputs {
   }
 
   /** Returns what `--from` means in a stage. '' is the main context. */
-  originOf(from: string, index: number): Origin {
+  originOf(from: string, index: number): FileOrigin {
     if (from === '') return { kind: 'context', name: MAIN_CONTEXT }
     return this.#resolve(from, stageNamed(this.stages, from, index, true))
   }
 
-  #resolve(name: string, stage: number | undefined): Origin {
+  #resolve(name: string, stage: number | undefined): FileOrigin {
     if (stage !== undefined) return this.#replacementOf(stage) ?? { kind: 'stage', index: stage }
     if (name === 'scratch') return { kind: 'scratch' }
     return this.#findContext(name) ?? { kind: 'image', name }
   }
 
-  #replacementOf(stage: number): Origin | undefined {
+  #replacementOf(stage: number): FileOrigin | undefined {
     return this.#findContext(this.#dockerfile.stages[stage]?.from.name ?? '')
   }
 
-  #findContext(written: string): Origin | undefined {
+  #findContext(written: string): FileOrigin | undefined {
     const name = this.#contextNames.get(toContextName(written))
     return name === undefined || written === '' ? undefined : { kind: 'context', name }
   }
@@ -148,14 +148,14 @@ export class BuildPlan implements BuildInputs {
   }
 
   /** Returns the ONBUILD instructions of a stage, but only once: a thousand stages can have the same base. */
-  #takeTriggers(base: Origin): readonly Instruction[] {
+  #takeTriggers(base: FileOrigin): readonly Instruction[] {
     if (base.kind !== 'stage' || this.#triggered.has(base.index)) return []
     this.#triggered.add(base.index)
     const instructions = this.stages[base.index]?.instructions ?? []
     return parseTriggers(instructions.flatMap((each) => (each.is === 'ONBUILD' ? [each.trigger] : [])))
   }
 
-  #use(origin: Origin, path: string): void {
+  #use(origin: FileOrigin, path: string): void {
     if (origin.kind === 'stage') this.#need(origin.index)
     if (origin.kind === 'image') this.#images.add(origin.name)
     if (origin.kind === 'context')
