@@ -84,6 +84,7 @@ import {
 } from "./objects.ts";
 import { ReleaseReply, ReleaseRequest, ReleaseSelector } from "./releases.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
+import { CreateRunRequest, RunStatus } from "./runs.ts";
 import { ProblemList, ProblemsRequest } from "./status.ts";
 
 export const protobufPackage = "essaim.v1";
@@ -6527,6 +6528,43 @@ export const ControlService = {
     responseSerialize: (value: Task) => Buffer.from(Task.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Task.decode(value),
   },
+  createRun: {
+    path: "/essaim.v1.Control/CreateRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: CreateRunRequest) => Buffer.from(CreateRunRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => CreateRunRequest.decode(value),
+    responseSerialize: (value: RunStatus) => Buffer.from(RunStatus.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RunStatus.decode(value),
+  },
+  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  followRun: {
+    path: "/essaim.v1.Control/FollowRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RunStatus) => Buffer.from(RunStatus.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RunStatus.decode(value),
+    responseSerialize: (value: RunStatus) => Buffer.from(RunStatus.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RunStatus.decode(value),
+  },
+  startRun: {
+    path: "/essaim.v1.Control/StartRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  removeRun: {
+    path: "/essaim.v1.Control/RemoveRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   createNetwork: {
     path: "/essaim.v1.Control/CreateNetwork",
     requestStream: false,
@@ -7123,6 +7161,11 @@ export interface ControlServer extends UntypedServiceImplementation {
   answerTagQuery: handleUnaryCall<TagAnswer, Empty>;
   listTasks: handleUnaryCall<ListRequest, TaskList>;
   getTask: handleUnaryCall<GetRequest, Task>;
+  createRun: handleUnaryCall<CreateRunRequest, RunStatus>;
+  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  followRun: handleUnaryCall<RunStatus, RunStatus>;
+  startRun: handleUnaryCall<GetRequest, Empty>;
+  removeRun: handleUnaryCall<GetRequest, Empty>;
   createNetwork: handleUnaryCall<CreateNetworkRequest, Network>;
   listNetworks: handleUnaryCall<ListRequest, NetworkList>;
   getNetwork: handleUnaryCall<GetRequest, Network>;
@@ -7787,6 +7830,58 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Task) => void,
+  ): ClientUnaryCall;
+  createRun(
+    request: CreateRunRequest,
+    callback: (error: ServiceError | null, response: RunStatus) => void,
+  ): ClientUnaryCall;
+  createRun(
+    request: CreateRunRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RunStatus) => void,
+  ): ClientUnaryCall;
+  createRun(
+    request: CreateRunRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RunStatus) => void,
+  ): ClientUnaryCall;
+  /** Answers when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  followRun(request: RunStatus, callback: (error: ServiceError | null, response: RunStatus) => void): ClientUnaryCall;
+  followRun(
+    request: RunStatus,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RunStatus) => void,
+  ): ClientUnaryCall;
+  followRun(
+    request: RunStatus,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RunStatus) => void,
+  ): ClientUnaryCall;
+  startRun(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  startRun(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  startRun(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeRun(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  removeRun(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeRun(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   createNetwork(
     request: CreateNetworkRequest,

@@ -211,6 +211,14 @@ export interface HttpService {
   /** Whether the leader needs to know the service's traffic, and whether it stops the last task without traffic. */
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
+  /** It writes to a mount, so an old task stops before the new one starts. Requests wait during that gap. */
+  readonly hasGaps?:
+    | boolean
+    | undefined;
+  /** See `Service.suspended`. */
+  readonly suspended?:
+    | boolean
+    | undefined;
   /** Its `update_config.monitor`, if it has one. A release needs the answers of new tasks for so long. */
   readonly monitorNs?:
     | number
@@ -315,6 +323,8 @@ export interface TaskEndpoint {
     | undefined;
   /** On the ingress network: the subnets of the task's other networks. The task must not see visitors with these addresses. */
   readonly otherSubnets: readonly string[];
+  /** The task stops according to a plan, and another one will take its place. */
+  readonly isReplaced?: boolean | undefined;
 }
 
 /** Log lines that a manager asks an agent for. */
@@ -1967,6 +1977,8 @@ function createBaseHttpService(): HttpService {
     userFiles: {},
     autoscaled: false,
     scalesToZero: false,
+    hasGaps: undefined,
+    suspended: undefined,
     monitorNs: undefined,
     stack: undefined,
     grants: undefined,
@@ -1997,6 +2009,12 @@ export const HttpService = {
     }
     if (message.scalesToZero !== false) {
       writer.uint32(56).bool(message.scalesToZero);
+    }
+    if (message.hasGaps !== undefined) {
+      writer.uint32(1040).bool(message.hasGaps);
+    }
+    if (message.suspended !== undefined) {
+      writer.uint32(1048).bool(message.suspended);
     }
     if (message.monitorNs !== undefined) {
       writer.uint32(480).int64(message.monitorNs);
@@ -2082,6 +2100,20 @@ export const HttpService = {
 
           message.scalesToZero = reader.bool();
           continue;
+        case 130:
+          if (tag !== 1040) {
+            break;
+          }
+
+          message.hasGaps = reader.bool();
+          continue;
+        case 131:
+          if (tag !== 1048) {
+            break;
+          }
+
+          message.suspended = reader.bool();
+          continue;
         case 60:
           if (tag !== 480) {
             break;
@@ -2137,6 +2169,8 @@ export const HttpService = {
     );
     message.autoscaled = object.autoscaled ?? false;
     message.scalesToZero = object.scalesToZero ?? false;
+    message.hasGaps = object.hasGaps ?? undefined;
+    message.suspended = object.suspended ?? undefined;
     message.monitorNs = object.monitorNs ?? undefined;
     message.stack = object.stack ?? undefined;
     message.grants = (object.grants !== undefined && object.grants !== null)
@@ -2772,6 +2806,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     stack: "",
     confined: undefined,
     otherSubnets: [],
+    isReplaced: undefined,
   };
 }
 
@@ -2812,6 +2847,9 @@ export const TaskEndpoint = {
     }
     for (const v of message.otherSubnets) {
       writer.uint32(90).string(v!);
+    }
+    if (message.isReplaced !== undefined) {
+      writer.uint32(1040).bool(message.isReplaced);
     }
     return writer;
   },
@@ -2907,6 +2945,13 @@ export const TaskEndpoint = {
 
           message.otherSubnets.push(reader.string());
           continue;
+        case 130:
+          if (tag !== 1040) {
+            break;
+          }
+
+          message.isReplaced = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2933,6 +2978,7 @@ export const TaskEndpoint = {
     message.stack = object.stack ?? "";
     message.confined = object.confined ?? undefined;
     message.otherSubnets = object.otherSubnets?.map((e) => e) || [];
+    message.isReplaced = object.isReplaced ?? undefined;
     return message;
   },
 };

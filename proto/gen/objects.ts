@@ -870,6 +870,10 @@ export interface Service {
   readonly suspended?:
     | boolean
     | undefined;
+  /** Its tasks run where its named volumes are, as in Compose. A release sets this for the services of a new stack. */
+  readonly joinsVolumes?:
+    | boolean
+    | undefined;
   /** Where its nodes have found its data. It is absent in older services, as a list could not be. */
   readonly data?: Service_Data | undefined;
 }
@@ -1008,6 +1012,13 @@ export interface ReleaseStep {
   /** Only for COPY: the stack that has the data, and the volumes that the step has created. */
   readonly dataFrom: string;
   readonly volumeIds: readonly string[];
+  /** Only for COPY: the earlier `secret_hash` of each existing volume that gets a copy, by the volume's id. */
+  readonly replacedData: { [key: string]: string };
+}
+
+export interface ReleaseStep_ReplacedDataEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface ReleaseDependency {
@@ -1393,7 +1404,24 @@ export interface Task {
     | ReadyPorts
     | undefined;
   /** The database that its slot has had. Written when it is assigned. Its node rejects a server that would not find one. */
-  readonly earlierDatabase?: DataPlace | undefined;
+  readonly earlierDatabase?:
+    | DataPlace
+    | undefined;
+  /** Only for a task of `essaim stack run`. It has no `service_id`, so nothing replaces it or sends it requests. */
+  readonly oneOff?: Task_OneOff | undefined;
+}
+
+export interface Task_OneOff {
+  /** The deployer who has asked for it; "" for an admin. */
+  readonly userId: string;
+  /** When its client was last seen, by the store's clock. */
+  readonly seenAtMs: number;
+  /** Why the cluster has stopped it, or "". */
+  readonly endReason: string;
+  /** Its service does not exist, so its spec is that of a failed release. */
+  readonly fromRelease: boolean;
+  /** It has no client. It takes the place of a missing service, for as long as a command runs in its stack. */
+  readonly isDependency: boolean;
 }
 
 /** A task without a health check stays STARTING until one of these TCP ports of its container accepts connections. */
@@ -1636,7 +1664,11 @@ export interface Volume {
     | undefined;
   /** Absent until a service has used the volume. */
   readonly origin?: DataOrigin | undefined;
-  readonly pointOrder?: PointOrder | undefined;
+  readonly pointOrder?:
+    | PointOrder
+    | undefined;
+  /** The stack whose data `--data-from` has copied into it. */
+  readonly copiedFrom?: string | undefined;
 }
 
 export interface Volume_LabelsEntry {
@@ -6974,6 +7006,7 @@ function createBaseService(): Service {
     startFirstVersion: undefined,
     awaitsPorts: undefined,
     suspended: undefined,
+    joinsVolumes: undefined,
     data: undefined,
   };
 }
@@ -7030,6 +7063,9 @@ export const Service = {
     }
     if (message.suspended !== undefined) {
       writer.uint32(560).bool(message.suspended);
+    }
+    if (message.joinsVolumes !== undefined) {
+      writer.uint32(1040).bool(message.joinsVolumes);
     }
     if (message.data !== undefined) {
       Service_Data.encode(message.data, writer.uint32(642).fork()).ldelim();
@@ -7163,6 +7199,13 @@ export const Service = {
 
           message.suspended = reader.bool();
           continue;
+        case 130:
+          if (tag !== 1040) {
+            break;
+          }
+
+          message.joinsVolumes = reader.bool();
+          continue;
         case 80:
           if (tag !== 642) {
             break;
@@ -7217,6 +7260,7 @@ export const Service = {
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
     message.suspended = object.suspended ?? undefined;
+    message.joinsVolumes = object.joinsVolumes ?? undefined;
     message.data = (object.data !== undefined && object.data !== null)
       ? Service_Data.fromPartial(object.data)
       : undefined;
@@ -8062,6 +8106,7 @@ function createBaseReleaseStep(): ReleaseStep {
     upgradeId: undefined,
     dataFrom: "",
     volumeIds: [],
+    replacedData: {},
   };
 }
 
@@ -8100,6 +8145,9 @@ export const ReleaseStep = {
     for (const v of message.volumeIds) {
       writer.uint32(170).string(v!);
     }
+    Object.entries(message.replacedData).forEach(([key, value]) => {
+      ReleaseStep_ReplacedDataEntry.encode({ key: key as any, value }, writer.uint32(1042).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -8187,6 +8235,16 @@ export const ReleaseStep = {
 
           message.volumeIds.push(reader.string());
           continue;
+        case 130:
+          if (tag !== 1042) {
+            break;
+          }
+
+          const entry130 = ReleaseStep_ReplacedDataEntry.decode(reader, reader.uint32());
+          if (entry130.value !== undefined) {
+            message.replacedData[entry130.key] = entry130.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8212,6 +8270,71 @@ export const ReleaseStep = {
     message.upgradeId = object.upgradeId ?? undefined;
     message.dataFrom = object.dataFrom ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
+    message.replacedData = Object.entries(object.replacedData ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    return message;
+  },
+};
+
+function createBaseReleaseStep_ReplacedDataEntry(): ReleaseStep_ReplacedDataEntry {
+  return { key: "", value: "" };
+}
+
+export const ReleaseStep_ReplacedDataEntry = {
+  encode(message: ReleaseStep_ReplacedDataEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleaseStep_ReplacedDataEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleaseStep_ReplacedDataEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleaseStep_ReplacedDataEntry>): ReleaseStep_ReplacedDataEntry {
+    return ReleaseStep_ReplacedDataEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleaseStep_ReplacedDataEntry>): ReleaseStep_ReplacedDataEntry {
+    const message = createBaseReleaseStep_ReplacedDataEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -11079,6 +11202,7 @@ function createBaseTask(): Task {
     sharesDatabase: undefined,
     readyPorts: undefined,
     earlierDatabase: undefined,
+    oneOff: undefined,
   };
 }
 
@@ -11164,6 +11288,9 @@ export const Task = {
     }
     if (message.earlierDatabase !== undefined) {
       DataPlace.encode(message.earlierDatabase, writer.uint32(642).fork()).ldelim();
+    }
+    if (message.oneOff !== undefined) {
+      Task_OneOff.encode(message.oneOff, writer.uint32(1042).fork()).ldelim();
     }
     return writer;
   },
@@ -11364,6 +11491,13 @@ export const Task = {
 
           message.earlierDatabase = DataPlace.decode(reader, reader.uint32());
           continue;
+        case 130:
+          if (tag !== 1042) {
+            break;
+          }
+
+          message.oneOff = Task_OneOff.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11420,6 +11554,98 @@ export const Task = {
     message.earlierDatabase = (object.earlierDatabase !== undefined && object.earlierDatabase !== null)
       ? DataPlace.fromPartial(object.earlierDatabase)
       : undefined;
+    message.oneOff = (object.oneOff !== undefined && object.oneOff !== null)
+      ? Task_OneOff.fromPartial(object.oneOff)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTask_OneOff(): Task_OneOff {
+  return { userId: "", seenAtMs: 0, endReason: "", fromRelease: false, isDependency: false };
+}
+
+export const Task_OneOff = {
+  encode(message: Task_OneOff, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.userId !== "") {
+      writer.uint32(10).string(message.userId);
+    }
+    if (message.seenAtMs !== 0) {
+      writer.uint32(16).int64(message.seenAtMs);
+    }
+    if (message.endReason !== "") {
+      writer.uint32(26).string(message.endReason);
+    }
+    if (message.fromRelease !== false) {
+      writer.uint32(32).bool(message.fromRelease);
+    }
+    if (message.isDependency !== false) {
+      writer.uint32(40).bool(message.isDependency);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Task_OneOff {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTask_OneOff() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.userId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.seenAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.endReason = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.fromRelease = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.isDependency = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Task_OneOff>): Task_OneOff {
+    return Task_OneOff.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Task_OneOff>): Task_OneOff {
+    const message = createBaseTask_OneOff() as any;
+    message.userId = object.userId ?? "";
+    message.seenAtMs = object.seenAtMs ?? 0;
+    message.endReason = object.endReason ?? "";
+    message.fromRelease = object.fromRelease ?? false;
+    message.isDependency = object.isDependency ?? false;
     return message;
   },
 };
@@ -13015,6 +13241,7 @@ function createBaseVolume(): Volume {
     database: undefined,
     origin: undefined,
     pointOrder: undefined,
+    copiedFrom: undefined,
   };
 }
 
@@ -13097,6 +13324,9 @@ export const Volume = {
     }
     if (message.pointOrder !== undefined) {
       PointOrder.encode(message.pointOrder, writer.uint32(490).fork()).ldelim();
+    }
+    if (message.copiedFrom !== undefined) {
+      writer.uint32(1042).string(message.copiedFrom);
     }
     return writer;
   },
@@ -13293,6 +13523,13 @@ export const Volume = {
 
           message.pointOrder = PointOrder.decode(reader, reader.uint32());
           continue;
+        case 130:
+          if (tag !== 1042) {
+            break;
+          }
+
+          message.copiedFrom = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13352,6 +13589,7 @@ export const Volume = {
     message.pointOrder = (object.pointOrder !== undefined && object.pointOrder !== null)
       ? PointOrder.fromPartial(object.pointOrder)
       : undefined;
+    message.copiedFrom = object.copiedFrom ?? undefined;
     return message;
   },
 };

@@ -34,6 +34,12 @@ export const AUTHORS_LEVEL = 8
 /** Needed for `DataPlace`, which an earlier build drops. Without places, no database is checked or upgraded. */
 export const DATA_PLACES_LEVEL = 8
 
+/** Needed for `Task.one_off`. An earlier build drops it, and would never end such a task. */
+export const RUNS_LEVEL = 8
+
+/** Needed for `Service.joins_volumes`, `Volume.copied_from` and `ReleaseStep.replaced_data`, which an earlier build drops. */
+export const STACK_VOLUMES_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.
