@@ -20,6 +20,8 @@ export interface HttpAssignment {
   readonly services: readonly HttpService[]
   /** By service id. */
   readonly endpoints: ReadonlyMap<string, readonly HttpEndpoint[]>
+  /** The ids of the services with a task that is stopping for its replacement. */
+  readonly replacing?: ReadonlySet<string>
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
 }

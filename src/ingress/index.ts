@@ -38,6 +38,7 @@ import type { Labels, Route, RouteSource } from '../shared/http-routes/index.ts'
 import { TaskMeter } from './task-meter.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
+import { PlannedGaps } from './gaps.ts'
 
 export { percentile } from './meters.ts'
 
@@ -70,6 +71,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #routeMeter = new RouteMeter()
   readonly #serviceMeter = new ServiceMeter()
   readonly #taskMeter = new TaskMeter()
+  readonly #gaps = new PlannedGaps()
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
   #containers: ReadonlyMap<string, RoutedContainer> = new Map()
@@ -120,6 +122,7 @@ export class HttpProxy implements AssignedProxy {
   assign(assignment: HttpAssignment | undefined): Promise<void> {
     if (this.#assignment === undefined && assignment !== undefined) this.#logCleaning.kick()
     this.#assignment = assignment
+    if (assignment !== undefined) this.#gaps.follow(assignment, this.#components.clock.wallMs())
     this.#isStale = true
     const { promise } = (this.#applied ??= Promise.withResolvers())
     this.#loop.kick()
@@ -254,7 +257,7 @@ export class HttpProxy implements AssignedProxy {
       const endpoints = this.#endpointsOf(route)
       const toServer = ({ address, port }: HttpEndpoint): string => `${address}:${port ?? route.balancer?.port ?? 0}`
       const onOverlays = new Set(endpoints.filter(({ isOnOverlay }) => isOnOverlay).map(toServer))
-      return { route, servers: [...new Set(endpoints.map(toServer))], onOverlays }
+      return { route, servers: [...new Set(endpoints.map(toServer))], onOverlays, gapDeadlineMs: this.#gaps.deadlineMs(route) }
     })
     const settings = settingsOf(this.#assignment.services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }

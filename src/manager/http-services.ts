@@ -20,6 +20,7 @@ import {
 import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
 import type { ReadView } from './store/contract.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
+import { writableMounts } from './volumes/mounts.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
 
@@ -160,6 +161,8 @@ function toHttpService(service: Service, view: ReadView): HttpService {
     userFiles: Object.fromEntries(paths.map((path) => [path, usersIn(secretFor(path, service, view))])),
     autoscaled: Object.keys(all).some((key) => key.startsWith('essaim.scale.')),
     scalesToZero: all['essaim.scale.min'] === '0',
+    ...(writableMounts(service.spec?.task).length > 0 && { hasGaps: true }),
+    ...(service.suspended && { suspended: true }),
     ...(monitorNs !== undefined && { monitorNs }),
   }
   // A result with user files is not cached, because their secrets can change without a change of the service.

@@ -32,7 +32,7 @@ export type { LoggedRequest, RouteLoad, ServerCounters } from './process.ts'
 export interface ProxyState {
   readonly listeners: HttpListeners
   readonly importedProxies: TrustedProxies['importedProxies']
-  readonly routes: readonly Pick<WantedRoute, 'route' | 'servers' | 'onOverlays'>[]
+  readonly routes: readonly Omit<WantedRoute, 'profile'>[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
 }

@@ -11,7 +11,7 @@ import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
 import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
-import { PLAIN_PROFILE, type Profile } from './profile.ts'
+import { GAP, PLAIN_PROFILE, type Profile } from './profile.ts'
 
 export interface WantedRoute {
   readonly route: Route
@@ -20,6 +20,8 @@ export interface WantedRoute {
   readonly servers: readonly string[]
   /** The servers whose address belongs to an overlay. */
   readonly onOverlays?: ReadonlySet<string>
+  /** During a planned gap: the time of day until which requests wait for a server. */
+  readonly gapDeadlineMs?: number
 }
 
 /** Returns the arguments of `server` and `add server` that follow the name. */
@@ -104,6 +106,8 @@ function toLayout(
   rest: Pick<Layout, 'frontends' | 'spares'>,
 ): Layout {
   const table = routeTable(backends)
+  for (const { backend, gapDeadlineMs } of backends)
+    if (gapDeadlineMs) table.set(`${GAP}${backend}?`, String(gapDeadlineMs))
   for (const { domains } of listeners.redirectsToHttps ? certificates.values() : [])
     for (const domain of domains) table.set(`${CERTIFIED}${domain}?`, 'yes')
   for (const { token, keyAuthorization } of challenges) {

@@ -30,7 +30,8 @@ const HOST = 'req.fhdr(host),field(1,:),lower,rtrim(.)'
 /** The host for which the route was chosen. A middleware may have changed the header since. */
 export const ROUTED_HOST = 'var(txn.key),field(2,:)'
 
-export const waitsForTasks = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
+export const scalesToZero = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
+export const waitsForTasks = (route: Route): boolean => scalesToZero(route) || route.targets.some(({ hasGaps }) => hasGaps)
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 

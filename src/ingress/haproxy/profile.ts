@@ -3,7 +3,7 @@
  * It names no route and no task, so a spare backend can take any new route with the same profile.
  */
 import type { Balancer, Route, Router } from '../../shared/http-routes/index.ts'
-import { waitsForTasks } from './matching.ts'
+import { scalesToZero, TABLE_FILE, waitsForTasks } from './matching.ts'
 import { rulesOf } from './middlewares.ts'
 import { socketFile, word } from './syntax.ts'
 
@@ -41,22 +41,33 @@ const NO_REPETITION = [
 
 export const HANDOVER_SERVER = 'successor'
 
+/** During a planned gap, the route table has its deadline under `gap:<backend>?`. */
+export const GAP = 'gap:'
+/** For each route and node. Further requests get 503, so that one site cannot take the proxy's connections and memory. */
+const MAX_HELD_REQUESTS = 1_000
+
+const WAIT_FOR_WAKING = ['http-request lua.wait_for_task if { nbsrv eq 0 }']
+const WAIT_IN_GAP = [
+  `http-request set-var(txn.gap_deadline) be_name,regsub(^,${GAP}),concat(?),map_beg(${TABLE_FILE}) if { nbsrv eq 0 }`,
+  `http-request lua.wait_for_task if { var(txn.gap_deadline) -m found } { be_conn le ${MAX_HELD_REQUESTS} }`,
+]
+
 /**
  * Requests wait for a task after the middlewares, so that only accepted requests wake a service. If the process is replaced
  * meanwhile, they go to the same route in its successor, and skip the middlewares there.
  */
-function waitingRules({ scheme }: Balancer) {
+function waitingRules(route: Route, { scheme }: Balancer) {
   const isResumed = '{ fe_name -m str internal }'
   const isHandedOver = '{ var(txn.handed_over) -m found }'
-  const wait = 'http-request lua.wait_for_task if { nbsrv eq 0 }'
+  const wait = scalesToZero(route) ? WAIT_FOR_WAKING : WAIT_IN_GAP
   return {
     before: [
       'log ring@requests local0',
-      `${wait} ${isResumed}`,
+      ...wait.map((rule) => `${rule} ${isResumed}`),
       ...['http-request', 'http-response', 'http-after-response'].map((phase) => `${phase} allow if ${isResumed}`),
     ],
     after: [
-      wait,
+      ...wait,
       `http-request allow if ${isHandedOver}`,
       `use-server ${HANDOVER_SERVER} if ${isHandedOver}`,
       `server ${HANDOVER_SERVER} unix@${socketFile('internal')} weight 0 max-reuse 0${scheme === 'h2c' ? ' proto h2' : ''}`,
@@ -94,7 +105,7 @@ const profiles = new WeakMap<Router, { readonly inputs: readonly unknown[]; read
 
 /** Returns the profile of a route. The result is cached, because every change needs it for all routes. */
 export function toProfile(route: Route): Profile {
-  const inputs = [route.balancer, waitsForTasks(route), route.middlewares.length, ...route.middlewares]
+  const inputs = [route.balancer, scalesToZero(route), waitsForTasks(route), route.middlewares.length, ...route.middlewares]
   const known = profiles.get(route.router)
   if (known?.inputs.every((input, at) => input === inputs[at]) === true) return known.profile
   const profile = newProfile(route)
@@ -105,8 +116,8 @@ export function toProfile(route: Route): Profile {
 function newProfile(route: Route): Profile {
   const { balancer, router } = route
   const rules = route.middlewares.map(rulesOf)
-  const check = checkOptions(balancer, waitsForTasks(route))
-  const waiting = balancer !== undefined && waitsForTasks(route) ? waitingRules(balancer) : undefined
+  const check = checkOptions(balancer, scalesToZero(route))
+  const waiting = balancer !== undefined && waitsForTasks(route) ? waitingRules(route, balancer) : undefined
   return withKey({
     lines: [
       ...(router.accessLog ? [] : SAMPLING),
@@ -121,7 +132,7 @@ function newProfile(route: Route): Profile {
     serverOptions: [POOL, ...(balancer === undefined ? [] : protocolOptions(balancer)), ...check].join(' '),
     isChecked: check.length > 0,
     isSticky: balancer?.cookie !== undefined,
-    startsDown: waitsForTasks(route),
+    startsDown: scalesToZero(route),
   })
 }
 

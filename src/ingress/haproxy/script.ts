@@ -74,9 +74,11 @@ local waiting = setmetatable({}, { __mode = "k" })
 core.register_action("wait_for_task", { "http-req" }, function(txn)
   local request = { backend = txn:get_var("txn.route"):match("^[^:]+") }
   local waited_ms = 0
+  local gap_deadline = txn:get_var("txn.gap_deadline")
+  local limit_ms = gap_deadline and math.min(tonumber(gap_deadline) - now_ms(), WAIT_LIMIT_MS) or WAIT_LIMIT_MS
   waiting[request] = now_ms()
-  txn:Info("${WAITING_LINE}")
-  while waited_ms < WAIT_LIMIT_MS and txn.f:nbsrv(request.backend) == 0 and txn.sf:stopping() == "0" do
+  if not gap_deadline then txn:Info("${WAITING_LINE}") end
+  while waited_ms < limit_ms and txn.f:nbsrv(request.backend) == 0 and txn.sf:stopping() == "0" do
     local pause_ms = waited_ms < 1000 and 5 or 100
     core.msleep(pause_ms)
     waited_ms = waited_ms + pause_ms

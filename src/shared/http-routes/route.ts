@@ -12,6 +12,8 @@ export interface RouteSource extends StackMember {
   readonly userFiles: Readonly<Record<string, string>>
   /** Whether requests wait for a task while there is none. */
   readonly scalesToZero: boolean
+  /** Whether requests wait between a task that was stopped and its replacement. */
+  readonly hasGaps?: boolean
   /** Set for the service of a deployer: see `CONFINED_LABEL`. */
   readonly sharedMiddlewares?: readonly string[] | undefined
   /** Also only for the service of a deployer: the hosts that it has by name, and the stacks that may share its others. */

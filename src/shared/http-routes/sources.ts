@@ -45,6 +45,7 @@ function toSource(service: HttpService, settings: TraefikSettings): RouteSource 
     id,
     userFiles,
     scalesToZero,
+    ...(service.hasGaps && { hasGaps: true }),
     grants,
     sharedMiddlewares: shared?.split(','),
   }

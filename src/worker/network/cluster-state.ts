@@ -170,9 +170,11 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
     if (serving && !isLeftOut(endpoint) && items.networks.get(networkId)?.spec?.ingress === true)
       endpoints.get(serviceId)?.push({ name, taskId, address: withoutPrefixLength(address), isOnOverlay: true })
   }
+  const replaced = items.endpoints.values().filter(({ isReplaced }) => isReplaced)
   return {
     listeners,
     endpoints,
+    replacing: new Set(replaced.map(({ serviceId }) => serviceId)),
     services: [...items.httpServices.values()],
     certificates: [...items.httpCertificates.values()],
     challenges: [...items.httpChallenges.values()],

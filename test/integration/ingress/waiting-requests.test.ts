@@ -1,16 +1,19 @@
-/** What the real HAProxy tells a release about requests that wait. */
+/** Requests that wait in the real HAProxy: for their answer, or for a task. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { connect } from 'node:net'
+import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { RequestWaits } from '../../../proto/gen/usage.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { routed, TASK_PORT, TestProxy, visit } from '../../kit/http-proxy.ts'
 
-const application = createServer(({ url }, response) => {
+const application = createServer((request, response) => {
+  const { url } = request
   if (url === '/events') response.writeHead(200).write('data: first\n\n')
+  else if (url === '/upload') void buffer(request).then(({ length }) => response.end(String(length)))
   else if (url === '/slow') setTimeout(() => response.end(), 2_100)
   else if (url !== '/hang') response.end()
 })
@@ -21,7 +24,7 @@ application.on('upgrade', (_request, socket) => {
     .resume()
   socket.write('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n')
 })
-await once(application.listen(TASK_PORT, '0.0.0.0').unref(), 'listening')
+await once(application.listen(TASK_PORT, '0.0.0.0', 2_000).unref(), 'listening')
 
 function open(start: string, headers = '') {
   const socket = connect(80, '127.0.0.1').on('error', () => undefined)
@@ -58,4 +61,41 @@ test('requests wait until their response begins, their client leaves, or their t
   await node.serve([routed('app', {}, { addresses: ['127.0.0.3'] })])
   application.closeAllConnections()
   await expect({ waiting: 0, held: 2 })
+})
+
+const WITH_GAPS = routed('app', {}, { hasGaps: true })
+const WITHOUT_TASK = { ...WITH_GAPS, addresses: [] }
+
+test('requests wait in a planned gap, also when the proxy is replaced, but not after a crash', async () => {
+  await using node = new TestProxy()
+  await node.serve([WITH_GAPS])
+  await node.serve([WITHOUT_TASK])
+  assert.equal((await visit('http://app.test/')).status, 503)
+
+  await node.serve([WITH_GAPS])
+  const { pid } = node
+  await node.serve([WITHOUT_TASK], { replacing: new Set(['app']) })
+  assert.equal(node.pid, pid)
+  const upload = Buffer.alloc(3 << 20)
+  const held = [visit('http://app.test/'), visit('http://app.test/upload', { method: 'POST' }, upload)]
+  assert.equal(await Promise.race([...held, sleep(300, 'held')]), 'held')
+  const other = routed('other', { 'routers.other.rule': 'Method(`PUT`)' })
+  await node.serve([WITHOUT_TASK, other])
+  assert.notEqual(node.pid, pid)
+  await node.serve([WITH_GAPS, other])
+  const answers = (await Promise.all(held)).map(({ status, body }) => `${status} ${body}`)
+  assert.deepEqual(answers, ['200 ', `200 ${upload.length}`])
+})
+
+test('a gap holds a thousand requests, and refuses the rest', async () => {
+  await using node = new TestProxy()
+  await node.serve([WITH_GAPS])
+  await node.serve([{ ...WITHOUT_TASK, suspended: true }])
+  const statuses: number[] = []
+  const visits = Array.from({ length: 1_020 }, async () => statuses.push((await visit('http://app.test/')).status))
+  await eventually('the refusals', async () => statuses.length >= 20)
+  assert.deepEqual(new Set(statuses), new Set([503]))
+  await node.serve([WITH_GAPS])
+  await Promise.all(visits)
+  assert.ok(statuses.filter((status) => status === 200).length > 990)
 })

@@ -116,6 +116,7 @@ export function toEndpoint(
     name: containerName(task),
     aliases: attachment.aliases,
     serving: stateOf(task) === TaskState.RUNNING && wanted && !task.draining,
+    ...(ingress && task.draining && task.drainTo === TaskState.SHUTDOWN && { isReplaced: true }),
     hostnames: hostnamesOf(task, node),
     stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),
     ...markConfined(task.serviceAnnotations?.labels),
@@ -186,6 +187,7 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
   if (a === undefined || b === undefined) return a === b
   return (
     a.serving === b.serving &&
+    a.isReplaced === b.isReplaced &&
     a.address === b.address &&
     a.nodeId === b.nodeId &&
     a.name === b.name &&
