@@ -46,6 +46,8 @@ export interface ServiceSketch {
   readonly folder?: string
   /** A named volume that it writes to, with its full name. The scene needs workers that have volumes. */
   readonly volume?: string
+  /** Further volumes, which hold no database. */
+  readonly uploads?: readonly string[]
   readonly secret?: string
   readonly config?: string
   /** Default: `default`. */
@@ -96,6 +98,7 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     registryAuth: sketch.login ?? '',
     env: exits === undefined ? [] : [`EXITS=${exits}`, `RUNS_MS=${runsMs}`],
     mounts: [
+      ...(sketch.uploads ?? []).map((source) => ({ type: MountType.VOLUME, source, target: `/${source}` })),
       ...(folder ? [{ type: MountType.BIND, source: folder, target: '/data' }] : []),
       ...(sketch.volume ? [{ type: MountType.VOLUME, source: sketch.volume, target: '/var/lib/postgresql/data' }] : []),
     ],

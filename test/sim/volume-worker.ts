@@ -196,3 +196,14 @@ export class VolumeWorker extends SimWorker {
     if (latencyMs === undefined) throw unavailable('no-manager', 'no manager answers')
   }
 }
+
+/** Returns a function that creates the workers of one cluster. They can copy volumes from each other. */
+export function volumeWorkers(): (around: WorkerContext, nodeId: string) => VolumeWorker {
+  const workers = new Map<string, VolumeWorker>()
+  const observer = { workerOf: (nodeId: string) => workers.get(nodeId), opened: () => undefined }
+  return (around, nodeId) => {
+    const worker = new VolumeWorker(around, nodeId, observer)
+    workers.set(nodeId, worker)
+    return worker
+  }
+}

@@ -134,12 +134,12 @@ type ValidSpec = ServiceSpec & { readonly task: TaskSpec }
 type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom'>
 
 /** Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws. */
-export function addService(view: WriteView, id: string, spec: ValidSpec, change: SpecChange): readonly string[] {
+export function addService(view: WriteView, id: string, spec: ValidSpec, change: SpecChange, traits: Pick<Service, 'joinsVolumes'> = {}): readonly string[] {
   const accepted = acceptSpec(view, spec, '')
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const service = withInheritedDatabase(view, newService(id, accepted, change.atMs))
+  const service = withInheritedDatabase(view, { ...newService(id, accepted, change.atMs), ...traits })
   requireIngress(view, service)
   checkHttpPorts(view, service)
   const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]

@@ -35,6 +35,7 @@ import { findShadowed } from '../backup/coverage.ts'
 import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
+import { listSplitVolumes } from '../volumes/folders.ts'
 import { listAllCredentials } from './credentials.ts'
 
 interface StatusComponents {
@@ -138,6 +139,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     services: [...view.list('service')].map((service) => toCheckedService(view, service)),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
+    splitVolumes: listSplitVolumes(view),
     sharingServers: listSharingServers(view),
     strayData: listStrayData(view, request),
     backups: toBackupFacts(view, computeOverview(view, nowMs).items),

@@ -1,5 +1,5 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
-import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { NodeState, Service, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { TaskCause, TaskError } from '../../shared/causes/tasks.ts'
 import { explainSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
@@ -25,6 +25,7 @@ import {
 import { destinationOf, isHeld, newVolume } from './operations.ts'
 import { findHomeFolder } from './places.ts'
 import { findInheritance } from './renames.ts'
+import { chooseFolderNode, listFolders } from './folders.ts'
 
 export interface Binding {
   /** The only node that the task may run on; '' for any. */
@@ -39,7 +40,7 @@ export interface Binding {
 
 export const UNBOUND: Binding = { nodeId: '' }
 
-type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase'>
+type Placed = VolumeUser & Pick<Task, 'nodeId' | 'sharesDatabase' | 'oneOff'>
 
 export function bindingOf(view: ReadView, task: Placed): Binding {
   const first = findFirstReplica(view, task)
@@ -72,16 +73,32 @@ function bindToFolder(view: ReadView, task: Placed): Binding {
 
 function bindToData(view: ReadView, task: Placed): Binding {
   if (trackedMounts(task.spec).length === 0) return UNBOUND
-  const service = view.get('service', task.serviceId)
-  const leavesData = mayLeaveData(service, claimedBy(view, task))
+  const service = task.oneOff ? findModel(view, task) : view.get('service', task.serviceId)
+  const leavesData = task.oneOff === undefined && mayLeaveData(service, claimedBy(view, task))
   const claimed = leavesData ? [] : claimedBy(view, task)
+  const folders = service && !leavesData ? listFolders(view, service).filter((each) => mountsVolume(task, each)) : []
   // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
-  const shared = sharedByCluster(view, task).filter(({ name }) => claimed.every((volume) => volume.name !== name))
+  const shared = [...sharedByCluster(view, task), ...folders].filter(({ name }) => claimed.every((volume) => volume.name !== name))
   const own = [...claimed, ...shared]
   const [first] = own
   if (first !== undefined) return bindTo(view, task, first, own)
   if (leavesData || task.nodeId !== '' || service === undefined) return UNBOUND
-  return findUnclaimed(view, task, service) ?? UNBOUND
+  return findUnclaimed(view, task, service) ?? bindToPartners(view, service)
+}
+
+/** A one-off task finds the data that its service would find, also if that does not exist. */
+function findModel(view: ReadView, task: Placed): Service {
+  const name = serviceNameOf(task)
+  const spec = { annotations: task.serviceAnnotations, task: task.spec }
+  return view.byName('service', name)[0] ?? Service.fromPartial({ id: name, spec, joinsVolumes: true })
+}
+
+function bindToPartners(view: ReadView, service: Service): Binding {
+  const nodeId = chooseFolderNode(view, service)
+  if (nodeId === undefined) return UNBOUND
+  const explain = (reason: string): string =>
+    `the services that share its volumes need node ${hostnameOf(view, nodeId)}, which cannot take the task: ${reason}`
+  return { nodeId, explain }
 }
 
 /** The tasks of a global service share one slot number, so their volumes differ by the node. */

@@ -98,10 +98,13 @@ function whyMoveFails(view: ReadView, operation: VolumeOperation, volumes: reado
   if (joined) return `the tasks now also use volume ${joined.name}`
   const failed = volumes
     .flatMap((volume) => tasksUsing(view, volume))
+    .filter(isReplaceable)
     .flatMap((task) => (task.nodeId === operation.nodeId ? [task] : slotTasks(view, task)))
     .find((task) => hasFailedOn(task, operation))
   return failed && `the new task cannot start on node ${target}: ${failed.status?.error ?? ''}`
 }
+
+const isReplaceable = ({ oneOff }: Task): boolean => oneOff === undefined
 
 const slotTasks = (view: ReadView, { serviceId, slot }: Task): readonly Task[] => [...view.tasks({ serviceId, slot })]
 
@@ -121,5 +124,6 @@ export function unpreparedTasks(
     task.nodeId === nodeId && isAlive(task) && (task.status?.state ?? TaskState.NEW) >= TaskState.READY
   return volumes
     .flatMap((volume) => tasksUsing(view, volume))
+    .filter(isReplaceable)
     .filter((task) => task.nodeId !== nodeId && isAlive(task) && !slotTasks(view, task).some(isReady))
 }

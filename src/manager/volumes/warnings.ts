@@ -15,6 +15,7 @@ import { describeStranding } from './displaced.ts'
 import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 import { describeLostDatabase, listLeftMounts } from './separation.ts'
+import { listFolderNames } from './folders.ts'
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 const listWritten = ({ spec }: Service): readonly Mount[] =>
@@ -22,7 +23,7 @@ const listWritten = ({ spec }: Service): readonly Mount[] =>
 const listSources = (mounts: readonly Mount[]): string => mounts.map(({ source }) => source).join(', ')
 
 /** Returns the mounts in which the service keeps a database that no second server may use. */
-function listGuarded(view: ReadView, service: Service): readonly Mount[] {
+export function listGuarded(view: ReadView, service: Service): readonly Mount[] {
   if (mayShareDatabase(service)) return []
   const known = listDataFolders(service.spec?.task).map(({ mount }) => mount)
   return known.length === 0 && runsDatabase(view, service) ? listWritten(service) : known
@@ -89,7 +90,8 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
     ]
   const written = listWritten(service).filter(isCommon)
   const single = written.filter(isSingle)
-  const separate = written.filter((mount) => !isSingle(mount))
+  const joined = service.joinsVolumes ? listFolderNames(service) : []
+  const separate = written.filter((mount) => !isSingle(mount) && !joined.includes(mount.source))
   const isLabelled = service.spec?.annotations?.labels[SHARED_LABEL] === 'true'
   return [
     ...(single.length > 0 && !isLabelled

@@ -30,6 +30,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly services: readonly CheckedService[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
+  /** Groups of volumes that a stack uses under one name on several nodes, probably by accident. */
+  readonly splitVolumes?: readonly (readonly Volume[])[]
   /** Groups of database servers that run on the same files, without a label that allows it. */
   readonly sharingServers: readonly (readonly Task[])[]
   /** At most one for each service. */

@@ -13,6 +13,22 @@ export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[
     ...ofVolumes,
     ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks)),
     ...facts.strayData.map(toStrayData),
+    ...(facts.splitVolumes ?? []).flatMap(toSplitVolume),
+  ]
+}
+
+function toSplitVolume(volumes: readonly Volume[]): readonly ProblemFinding[] {
+  const [first] = volumes
+  if (first === undefined) return []
+  const hostnames = volumes.map(({ hostname }) => hostname).sort()
+  return [
+    createFinding('volume', `split/${first.name}`, {
+      subject: toVolumeSubject(first),
+      message: `Volume ${first.name} is a separate folder on ${hostnames.join(' and ')}, so its tasks do not see each other's files`,
+      advice:
+        'Copy the files into the first replica with "essaim cp", and scale down to that one; ' +
+        'if each node should have its own files, say so with max_replicas_per_node',
+    }),
   ]
 }
 

@@ -26,7 +26,8 @@ import { containerOf } from '../../service-state.ts'
 import { removeService, type SpecChange } from '../../service-versions.ts'
 import type { WriteView } from '../../store/index.ts'
 import { withPermissionToLeave } from '../../volumes/index.ts'
-import { findService } from './records.ts'
+import { STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
+import { findService, listServices } from './records.ts'
 import { mayStartFirst, runsOnce } from './specs.ts'
 
 export interface Writer {
@@ -77,13 +78,20 @@ export function deployService(
   const id = current?.id ?? newClusterObjectId(writer.random)
   const warnings = current
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
-    : addService(actor.view, id, spec, causeOf(writer, 'created'))
+    : addService(actor.view, id, spec, causeOf(writer, 'created'), findStackTraits(writer))
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = view.get('service', id)?.spec ?? spec
   const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(stored)
   const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
+}
+
+/** In a new stack, a named volume is one folder. A stack from Docker's client or an earlier build keeps Swarm's meaning. */
+function findStackTraits({ view, stack }: Writer): Pick<Service, 'joinsVolumes'> {
+  if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return {}
+  const others = listServices(view, stack)
+  return others.length === 0 || others.some(({ joinsVolumes }) => joinsVolumes) ? { joinsVolumes: true } : {}
 }
 
 /** Makes new tasks wait for their port. Only for a service whose tasks the release watches, and so proves to open it. */
@@ -120,7 +128,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   if (user) judgeResources({ user, facts: view, images: [] }, current, { ...(current ?? Service.create()), spec }, true)
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
-    addService(view, id, spec, change)
+    addService(view, id, spec, change, findStackTraits(writer))
     return amend(view, id, ({ jobStatus }) => ({ jobStatus: stopped(spec, jobStatus) }))
   }
   changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)

@@ -15,7 +15,7 @@ import {
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
-import { VolumeWorker } from '../../../../sim/volume-worker.ts'
+import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
@@ -38,13 +38,7 @@ const volumeOf = (scene: ReleaseScene, name: string): Volume =>
 
 /** Deploys version 1. @param refusal what the nodes answer to each order of a point */
 async function startShop(changes: Changes = {}, refusal?: PointResult, seed = 1): Promise<ReleaseScene> {
-  const workers = new Map<string, VolumeWorker>()
-  const observer = { workerOf: (nodeId: string) => workers.get(nodeId), opened: () => undefined }
-  const scene = await ReleaseScene.start(seed, (around, nodeId) => {
-    const worker = new VolumeWorker(around, nodeId, observer)
-    workers.set(nodeId, worker)
-    return worker
-  })
+  const scene = await ReleaseScene.start(seed, volumeWorkers())
   answerOrders(scene, refusal)
   assert.equal((await scene.deploy(version(1, changes))).State, 'complete')
   return scene

@@ -1,0 +1,103 @@
+/**
+ * In Compose, a named volume is one folder for all containers. In Swarm, each node has its own. The services with
+ * `joinsVolumes` get Compose's meaning: their tasks run on the node that has the volume. Pure.
+ */
+import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
+import type { ReadView } from '../store/index.ts'
+import { hasSeveralTasks, listDataFolders } from './databases.ts'
+import { movePolicyOf, servicesUsing, trackedMounts, writableMounts } from './mounts.ts'
+import { isAlive } from './moves.ts'
+import { destinationOf } from './operations.ts'
+import { tasksUsing } from './standing.ts'
+
+const stackOf = ({ spec }: Service): string => ownerOf(spec?.annotations?.labels)
+
+/** Returns true if the spec asks for tasks on several nodes. */
+function isSpread({ mode, task, endpoint }: ServiceSpec): boolean {
+  if (mode?.mode?.$case === 'global' || mode?.mode?.$case === 'globalJob') return true
+  const { preferences = [], maxReplicasPerNode = 0, strategy } = task?.placement ?? {}
+  if (preferences.length > 0 || maxReplicasPerNode > 0 || strategy === 'spread') return true
+  const hasReplicas = mode?.mode?.$case === 'replicated' && mode.mode.value.replicas > 1
+  return hasReplicas && endpoint?.ports.some((port) => port.mode === PublishMode.HOST) === true
+}
+
+/** Returns the names of the volumes that the service's author probably takes for one folder. */
+export function listFolderNames(service: Service): readonly string[] {
+  const { spec } = service
+  if (spec === undefined || isSpread(spec) || movePolicyOf(service) === 'cache') return []
+  // Each server of a database needs files of its own.
+  if (hasSeveralTasks(service) && listDataFolders(spec.task).length > 0) return []
+  return trackedMounts(spec.task)
+    .map(({ source }) => source)
+    .filter((source) => !source.includes('{{'))
+}
+
+/** Returns the one volume that a name means, unless the service's constraints keep it from that node. */
+function findFolder(view: ReadView, service: Service, name: string): Volume | undefined {
+  const all = view.byName('volume', name).filter(({ removing }) => !removing)
+  const [only, another] = all.length > 1 ? all.filter(({ claims }) => claims.length > 0) : all
+  if (only === undefined || another !== undefined) return undefined
+  const node = view.get('node', destinationOf(only))
+  // The service's own data follows its new constraints.
+  const isOwn = only.claims.some(({ serviceName }) => serviceName === service.spec?.annotations?.name)
+  return isOwn || node === undefined || belongsOn(service.spec?.task, node) ? only : undefined
+}
+
+/** Returns the existing volumes that every task of the service must use. */
+export function listFolders(view: ReadView, service: Service): readonly Volume[] {
+  if (service.joinsVolumes !== true) return []
+  return listFolderNames(service).flatMap((name) => findFolder(view, service, name) ?? [])
+}
+
+/**
+ * Returns the node on which a service must create its first volumes, so that their other users can run there too.
+ * Undefined if any node will do.
+ */
+export function chooseFolderNode(view: ReadView, service: Service): string | undefined {
+  if (service.joinsVolumes !== true || listFolderNames(service).length === 0) return undefined
+  const partners = listPartners(view, service)
+  const possible = [...view.list('node')].filter((node) => takesTasks(node) && belongsOn(service.spec?.task, node))
+  const volumes = partners.flatMap(listFolderNames).flatMap((name) => findFolder(view, service, name) ?? [])
+  const home = possible.find(({ id }) => volumes.some((volume) => destinationOf(volume) === id))
+  if (home !== undefined) return home.id
+  const common = possible.filter((node) => partners.every(({ spec }) => belongsOn(spec?.task, node)))
+  return common.length < possible.length ? common[0]?.id : undefined
+}
+
+/** Returns the service and those that a chain of shared volumes links to it, also if its release has not written them yet. */
+function listPartners(view: ReadView, service: Service): readonly Service[] {
+  const stack = stackOf(service)
+  const release = view.byName('release', stack).find(({ state }) => state === ReleaseState.RUNNING)
+  const planned = view.get('releaseContent', release?.id ?? '')?.services.map(({ spec }) => ({ ...Service.create(), spec }))
+  const members = planned ?? [...view.list('service')].filter((each) => stackOf(each) === stack)
+  const mounts = members.flatMap((member) => listFolderNames(member).map((name) => ({ name, member })))
+  const unvisited = Map.groupBy(mounts, ({ name }) => name)
+  const partners = new Set([service])
+  for (const partner of partners) {
+    for (const name of listFolderNames(partner)) {
+      for (const { member } of unvisited.get(name) ?? []) partners.add(member)
+      unvisited.delete(name)
+    }
+  }
+  return [...partners]
+}
+
+/** Returns the groups of volumes that a stack uses under one name on several nodes, although nothing in its file asks for that. */
+export function listSplitVolumes(view: ReadView): readonly (readonly Volume[])[] {
+  return [...Map.groupBy(view.list('volume'), ({ name }) => name).values()]
+    .filter((volumes) => volumes.length > 1)
+    .map((volumes) => volumes.filter((volume) => tasksUsing(view, volume).some(isAlive)))
+    .filter((volumes) => volumes.length > 1 && isSplitByAccident(view, volumes))
+}
+
+function isSplitByAccident(view: ReadView, volumes: readonly Volume[]): boolean {
+  const name = volumes[0]?.name ?? ''
+  const users = volumes.flatMap((volume) => servicesUsing(view, volume))
+  const nodes = volumes.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
+  const isWritten = users.some(({ spec }) => writableMounts(spec?.task).some(({ source }) => source === name))
+  const wantsOneFolder = users.every((user) => stackOf(user) !== '' && listFolderNames(user).includes(name))
+  const couldBeTogether = nodes.some((node) => users.every(({ spec }) => belongsOn(spec?.task, node)))
+  return isWritten && wantsOneFolder && couldBeTogether
+}
