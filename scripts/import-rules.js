@@ -140,7 +140,7 @@ const SIBLINGS = {
       'volumes',
     ],
   },
-  'manager/stacks': { images: [], releases: ['images'], git: ['releases'] },
+  'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'] },
   overlay: { model: [], rules: ['model'], plan: ['model', 'rules'], linux: ['model'] },
   data: { backup: [], databases: ['backup'], replication: [], points: ['backup', 'replication'], history: ['backup'] },
   stacks: { 'file-trees': [], images: ['file-trees'], git: ['file-trees'] },

@@ -473,6 +473,32 @@ paths:
                   $ref: "#/components/schemas/BackupOutcome"
         default:
           $ref: "#/components/responses/Error"
+  /containers/{id}/forward:
+    post:
+      operationId: postContainersByIdForward
+      tags:
+        - containers
+      description: "Turns this connection into one to a TCP port of a container. Send `Connection: Upgrade` and `Upgrade: tcp`."
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: port
+          in: query
+          required: true
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 65535
+            format: int64
+      responses:
+        "101":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
   /dashboard:
     get:
       operationId: getDashboard
@@ -1239,6 +1265,46 @@ paths:
                 $ref: "#/components/schemas/NodeForecast"
         default:
           $ref: "#/components/responses/Error"
+  /runs/{id}/start:
+    post:
+      operationId: postRunsByIdStart
+      tags:
+        - runs
+      description: Starts the command of a run.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /runs/{id}/wait:
+    post:
+      operationId: postRunsByIdWait
+      tags:
+        - runs
+      description: Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: One JSON message per line. After a failure, the last one has the field `error`.
+          content:
+            application/json:
+              x-itemSchema:
+                $ref: "#/components/schemas/RunProgress"
+        default:
+          $ref: "#/components/responses/Error"
   /services/{id}/versions:
     get:
       operationId: getServicesByIdVersions
@@ -1639,6 +1705,39 @@ paths:
               schema:
                 type: string
                 format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/runs:
+    post:
+      operationId: postStacksByNameRuns
+      tags:
+        - stacks
+      description: Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackRunRequest"
+      responses:
+        "201":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  ID:
+                    type: string
+                required:
+                  - ID
         default:
           $ref: "#/components/responses/Error"
   /stacks/{name}/variables:
@@ -4039,6 +4138,11 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/UserJson"
+        Previews:
+          description: The stack of each preview that the user sees, by the preview's name.
+          type: object
+          additionalProperties:
+            type: string
       required:
         - ID
         - Version
@@ -4770,6 +4874,58 @@ components:
         - Time
         - KeptAs
         - Stack
+    RunProgress:
+      type: object
+      properties:
+        State:
+          type: string
+          enum:
+            - waiting
+            - ready
+            - starting
+            - running
+            - ended
+          description: At `ready`, call `POST /containers/{id}/attach` with the run's id, and then start it.
+        Message:
+          type: string
+          description: What it waits for, or why it has ended without an exit code.
+        ExitCode:
+          description: Only if the command has ended by itself.
+          type: integer
+          format: int64
+      required:
+        - State
+        - Message
+    StackRunRequest:
+      type: object
+      properties:
+        Service:
+          type: string
+          description: With or without the stack's prefix.
+        Cmd:
+          type: array
+          items:
+            type: string
+        Entrypoint:
+          description: "`[\"\"]` turns the image's entrypoint off."
+          type: array
+          items:
+            type: string
+        Env:
+          description: Further variables, as `NAME=value`.
+          type: array
+          items:
+            type: string
+        User:
+          type: string
+        WorkingDir:
+          type: string
+        Tty:
+          type: boolean
+      required:
+        - Service
+      additionalProperties: false
+      description: A field that is missing or empty keeps the value of the service.
     SentRelease:
       type: object
       properties:

@@ -1,5 +1,5 @@
 /** Serves the routes that `src/shared/api-types/routes` declares. A handler gets a checked request, and returns its reply. */
-import { Readable } from 'node:stream'
+import { Readable, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type * as z from 'zod/mini'
 import { splitRoute, type ParamsIn } from '../shared/api-types/route-names.ts'
@@ -8,6 +8,7 @@ import { OWN_ROUTES, type OwnRoute, type OwnRoutes } from '../shared/api-types/r
 import { definitionOf, parseBody, parseParameter } from '../shared/api-types/routes/parse.ts'
 import { Query, type ApiRoute, type JsonStream, type RouteContext } from './route.ts'
 import { requiredBody } from './routes/cluster-requests.ts'
+import { joinConnections } from './routes/stdio-stream.ts'
 
 /** Who calls a route. */
 export type Caller = Pick<RouteContext, 'user' | 'proof' | 'headers' | 'version' | 'signal'>
@@ -30,7 +31,7 @@ type Answer<Route> = Route extends { reply: infer Schema }
     ? AsyncIterable<Infer<Schema>>
     : Route extends { download: string }
       ? Promise<Download>
-      : Promise<void>
+      : Route extends { status: 101 } ? Promise<Duplex> : Promise<void>
 
 /**
  * Returns a declared route with its handler. The route refuses a request that does not fit the declaration, with
@@ -45,6 +46,7 @@ export function ownRoute<Name extends OwnRoute>(
     ...splitRoute(name),
     role: declaration.role,
     long: declaration.long ?? false,
+    takesOver: declaration.status === 101,
     async handle(ctx) {
       const call = (await readCall(ctx, declaration)) as RouteCall<Name>
       await send(ctx, declaration, await handler(call))
@@ -97,6 +99,7 @@ async function send(
   if (reply !== undefined) ctx.json(status ?? 200, answer)
   else if (lines !== undefined) await sendLines(ctx, answer as AsyncIterable<unknown>)
   else if (download !== undefined) await sendDownload(ctx, download, answer as Download)
+  else if (status === 101) await joinConnections(ctx.hijack('application/vnd.docker.raw-stream'), answer as Duplex)
   else ctx.empty(status ?? 200)
 }
 

@@ -29,6 +29,7 @@ const system: Loader = async () => (await import('./commands/system.ts')).defaul
 const builder: Loader = async () => (await import('./commands/builder.ts')).default
 const login: Loader = async () => (await import('./commands/login.ts')).default
 const migrate: Loader = async () => (await import('./commands/migrate.ts')).default
+const portForward: Loader = async () => (await import('./commands/port-forward.ts')).default
 const context: Loader = async () => (await import('./commands/context.ts')).default
 const completion: Loader = async () => (await import('./commands/completion.ts')).default
 
@@ -48,6 +49,7 @@ const SWARM = [
   'key',
   'migrate',
   'node',
+  'port-forward',
   'secret',
   'service',
   'stack',
@@ -104,6 +106,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['http', http],
   ['history', history],
   ['migrate', migrate],
+  ['port-forward', portForward],
   ['backup', backup],
   ['dashboard', dashboard],
   ['service', service],

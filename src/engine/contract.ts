@@ -312,6 +312,8 @@ export interface ContainerFiles {
 
 /** Connects containers to networks, and disconnects them. */
 export interface ContainerNetworks {
+  /** Connects to a TCP port of the container. @throws conflict `container-not-running`, `shared-network`, `port-closed` */
+  dial(reference: string, port: number): Promise<Duplex>
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
   /** Disconnects the containers of users from the cluster's networks. Only logs failures. */
   leaveClusterNetworks(): Promise<void>

@@ -63,6 +63,7 @@ import { createStore, type LeaderLoop, type Store, type WriteView } from './stor
 import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
+import { runHandlers, RunLoop } from './stacks/runs/index.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -204,6 +205,7 @@ class ComposedManager implements Manager {
         }),
         ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage, recordRelease }),
         ...gitHandlers({ store: this.store, clock, random }),
+        ...runHandlers({ store: this.store, random }),
         watchHappenings: this.#history.watch,
         ...this.#tagQueries.handlers,
         ...this.#ipamQueries.handlers,
@@ -334,6 +336,7 @@ class ComposedManager implements Manager {
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
       this.#replication,
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
+      new RunLoop({ store, clock, logger }),
       new ReleaseLoop({
         store,
         clock,

@@ -4,8 +4,7 @@ import {
   type ContainerSpec,
   type Service,
   type ServiceMode,
-  type ServiceSpec,
-} from '../../proto/gen/objects.ts'
+  type ServiceSpec, TaskState, type Task } from '../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -52,4 +51,13 @@ export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | unde
 export function isJobMode(spec: ServiceSpec | undefined): boolean {
   const mode = spec?.mode?.mode?.$case
   return mode === 'replicatedJob' || mode === 'globalJob'
+}
+
+export type OneOffTask = Task & { readonly oneOff: NonNullable<Task['oneOff']> }
+
+/** Returns the tasks of `essaim stack run` that are not being removed, of one stack or of all. */
+export function listOneOffTasks(view: ReadView, stack?: string): readonly OneOffTask[] {
+  return [...view.tasks({ serviceId: '' })]
+    .filter((task): task is OneOffTask => task.oneOff !== undefined && task.desiredState < TaskState.REMOVE)
+    .filter(({ serviceAnnotations }) => stack === undefined || serviceAnnotations?.labels[STACK_LABEL] === stack)
 }

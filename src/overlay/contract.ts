@@ -4,6 +4,7 @@
  * Callers always pass the complete wanted state. The plane compares it with the kernel and changes only the difference.
  * A repeated call changes nothing. All kernel calls run on a separate thread.
  */
+import type { Duplex } from 'node:stream'
 
 export type NetworkDriver = 'bridge' | 'overlay' | 'macvlan' | 'ipvlan' | 'host' | 'none' | 'plugin'
 
@@ -310,6 +311,8 @@ export interface NetworkPlane {
   createSandbox(request: SandboxRequest): Promise<SandboxState>
   sandbox(containerId: string): SandboxState | undefined
   sandboxes(): readonly SandboxState[]
+  /** Connects to a TCP port of the sandbox itself. Returns undefined if nothing accepts the connection. */
+  dial(sandbox: SandboxState, port: number): Promise<Duplex | undefined>
   /** @throws `sandbox-not-found`, `network-not-found`, `endpoint-exists`, `host-network`, `address-in-use` */
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState>
   /** @throws not-found `sandbox-not-found`, `endpoint-not-found` */

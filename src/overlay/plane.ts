@@ -1,4 +1,5 @@
 /** Implements the data plane. Changes run one after the other, based on the model in memory. */
+import type { Duplex } from 'node:stream'
 import { createHash } from 'node:crypto'
 import type { Timer } from '../shared/base/clock.ts'
 import { conflict } from '../shared/base/errors.ts'
@@ -38,6 +39,7 @@ import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
 import { explainKernelError, isNamespace } from './sandbox-parts.ts'
 import { recoverSandboxes } from './sandbox-recovery.ts'
 import { openPlaneStore } from './store.ts'
+import { dialSandbox } from './sandbox-dialer.ts'
 
 /** Interval between audits, which compare the kernel with the wanted state. */
 const AUDIT_MS = 30_000
@@ -208,6 +210,10 @@ export class Plane implements NetworkPlane {
   sandbox(containerId: string): SandboxState | undefined {
     const record = this.#state.sandbox(containerId)
     return record === undefined || !record.ready ? undefined : this.#stateOf(record)
+  }
+
+  async dial(sandbox: SandboxState, port: number): Promise<Duplex | undefined> {
+    return this.#parts && (await dialSandbox(this.#parts.kernel, this.#options.clock, sandbox, port))
   }
 
   sandboxes(): readonly SandboxState[] {

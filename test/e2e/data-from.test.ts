@@ -94,5 +94,16 @@ test('a new stack starts on both volumes as they were at one moment, also on ano
   const [a = 0, b = 0] = (await inTask(w1, 'staging_db', 'cat /a/count /b/count')).split('\n').map(Number)
   assert.ok(b > 1e8 && (a === b || a === b + 1), `${a} and ${b}`)
   assert.ok(Number(await m1.docker('exec', container, 'cat', '/b/count')) > a, 'the original has run on')
-  await assert.rejects(users.run('ci', deploy), /the volume staging_\w exists, and is not overwritten/)
+})
+
+test('an existing stack gets fresh data after a question, and keeps its earlier data', async () => {
+  const earlier = Number(await inTask(w1, 'staging_db', 'touch /a/own; cat /a/count'))
+  const deploy = (flags: string) => users.run('ci', `essaim stack deploy --data-from shop ${flags} staging 2>&1`)
+  await assert.rejects(deploy(''), /staging_a, staging_b would be replaced[^]*replace-data:staging/)
+  assert.match(await deploy('--confirm replace-data:staging'), /Start staging_db: done/)
+  const read = (script: string) => w1.docker('exec', 'staging_db', 'sh', '-c', script)
+  assert.equal(await read('ls /a'), 'count')
+  assert.ok(Number(await read('cat /a/count')) > earlier)
+  const history = () => users.run('ci', 'essaim volume history staging_a')
+  await eventually('the earlier data', async () => (await history()).includes('before-restore'))
 })

@@ -39,6 +39,7 @@ const LEFT_OUT: Readonly<Record<string, readonly OwnRoute[]>> = {
     'POST /swarm/packages',
     'GET /swarm/packages/{architecture}',
   ],
+  'a connection that stays open': ['POST /runs/{id}/wait', 'POST /containers/{id}/forward'],
   'an empty machine': ['POST /backups/restore-cluster', 'POST /swarm/restore'],
 }
 
@@ -121,6 +122,9 @@ testRoutes('releases', async () => {
     essaim service history shop_web
     essaim stack ls`)
   await client.call('GET /stacks/{name}/releases/{number}/content', { params: { name: 'shop', number: 1 } })
+  const body = { Service: 'web', Cmd: ['true'] }
+  const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
+  await client.call('POST /runs/{id}/start', { params: { id: ID } })
   const ContainerSpec = { Image: 'base:1', Command: ['sleep', '1000'], StopGracePeriod: 1 }
   const job = { Name: 'slow_job', TaskTemplate: { ContainerSpec }, Mode: { ReplicatedJob: {} } }
   await client.call('POST /stacks/{name}/releases', { params: { name: 'slow' }, body: { Services: [{ Spec: job }] } })

@@ -175,6 +175,8 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
+  POST /stacks/{name}/runs | POST /runs/{id}/wait | POST /runs/{id}/start
+  POST /containers/{id}/attach | POST /containers/{id}/resize | POST /containers/{id}/forward
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
   GET /backups | POST /backups/save | POST /backups/restore | GET /volume-history | POST /volume-history/restore
   GET /http/trace

@@ -327,6 +327,8 @@ test('a deployer finds no object of another stack, by name, id or the beginning 
     'GET */logs?stdout=1',
     'GET */stats',
     'POST */exec',
+    'POST */attach',
+    'POST */forward?port=80',
     'GET */archive?path=/',
   )
   const forms = (name: string, id: string): readonly string[] => [name, id, id.slice(0, 8)]

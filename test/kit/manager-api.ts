@@ -34,6 +34,7 @@ import { createStatusHandlers } from '../../src/manager/control/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
 import { startCluster, type TestCluster } from '../unit/manager/control/cluster.ts'
+import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 
 /** The digest of all images whose names begin with `known`. Other images do not exist. */
 export const DIGEST = `sha256:${'a'.repeat(64)}`
@@ -75,6 +76,7 @@ export class ManagerApi implements AsyncDisposable {
       ...createMaintenanceHandlers(parts),
       ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
       ...gitHandlers(parts),
+      ...runHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),

@@ -21,3 +21,10 @@ export function useMay(role: UserRole, stack?: string): boolean {
   const onlyViews = user?.Role === 'deployer' && name !== undefined && user.Grants?.Stacks?.includes(name) !== true
   return onlyViews ? role === 'viewer' : hasRole(user, role)
 }
+
+/** Returns the stack whose deployers may open a shell on this page. For a preview, that is the stack of its repository. */
+export function useShellStack(): string | undefined {
+  const stack = useContext(PageStack)
+  const previews = useLive('GET /whoami', { everyMs: 60_000 }).data?.Previews ?? {}
+  return Object.entries(previews).find(([preview]) => preview === stack)?.[1] ?? stack
+}

@@ -19,14 +19,16 @@ interface ActionButtonProps {
   readonly target?: string
   /** Users with a lower role do not see the button. */
   readonly role: UserRole
+  /** The stack in which the user needs the role. Default: that of the page. */
+  readonly stack?: string | undefined
   /** Further classes: `primary`, `quiet`, `small`. */
   readonly class?: string
   readonly children: ComponentChildren
 }
 
 /** Shows a button that sets the parameter `action`. */
-export function ActionButton({ action, target, role, class: classes = '', children }: ActionButtonProps) {
-  if (!useMay(role)) return null
+export function ActionButton({ action, target, role, stack, class: classes = '', children }: ActionButtonProps) {
+  if (!useMay(role, stack)) return null
   return (
     <button type="button" class={`button ${classes}`} onClick={() => setParams({ action, target })}>
       {children}

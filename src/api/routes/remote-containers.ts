@@ -16,6 +16,7 @@ import { readAtMost } from '../../shared/base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'
+import { joinConnections } from './stdio-stream.ts'
 
 /** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
 const FORWARDED: ReadonlySet<string> = new Set([
@@ -27,6 +28,7 @@ const FORWARDED: ReadonlySet<string> = new Set([
   'POST /containers/{id}/attach',
   'POST /containers/{id}/resize',
   'POST /containers/{id}/wait',
+  'POST /containers/{id}/forward',
   'HEAD /containers/{id}/archive',
   'GET /containers/{id}/archive',
   'PUT /containers/{id}/archive',
@@ -252,24 +254,13 @@ async function forward(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine,
   const { status, headers, upgraded, body } = await ask(ctx, route, engine, id)
   const type = ANSWER_TYPE.exec(headers['content-type'] ?? '')?.[0] ?? 'application/json'
   if (upgraded !== undefined) {
-    await join(ctx.hijack(type), upgraded)
+    await joinConnections(ctx.hijack(type), upgraded)
     return
   }
   const kept = Object.fromEntries(
     ANSWER_HEADERS.flatMap((name) => (typeof headers[name] === 'string' ? [[name, headers[name]]] : [])),
   )
   await sendStream(ctx, body, { status, contentType: type, headers: kept })
-}
-
-/** Copies data in both directions until the container's side closes. */
-async function join(client: Duplex, container: Duplex): Promise<void> {
-  const closed = new Promise<void>((resolve) => void container.once('close', resolve))
-  client.on('error', () => container.destroy()).once('close', () => container.destroy())
-  // If the connection to the node breaks, close the client's connection with an error, not with a normal end.
-  container.on('error', () => client.destroy()).once('close', () => container.readableEnded || client.destroy())
-  client.pipe(container)
-  container.pipe(client)
-  await closed
 }
 
 /** Returns the routes that managers may call on this node: those in FORWARDED, for containers of tasks. */

@@ -113,3 +113,15 @@ export function terminalSize({ query }: RouteContext): readonly [height: number,
   }
   return [read('height', query.text('h')), read('width', query.text('w'))]
 }
+
+/** Copies data in both directions until the container's side closes. */
+export async function joinConnections(client: Duplex, container: Duplex): Promise<void> {
+  const closed = new Promise<void>((resolve) => void container.once('close', resolve))
+  client.on('error', () => container.destroy()).once('close', () => container.destroy())
+  // If the connection to the node breaks, close the client's connection with an error, not with a normal end.
+  container.on('error', () => client.destroy()).once('close', () => container.readableEnded || client.destroy())
+  if (client.destroyed) container.destroy()
+  client.pipe(container)
+  container.pipe(client)
+  await closed
+}

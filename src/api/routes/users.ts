@@ -83,6 +83,7 @@ async function disable(ctx: Caller, deps: UserRouteDeps): Promise<ApiStatus> {
 
 const describeOwnUser = (user: StoredUser, deps: UserRouteDeps): OwnUser => ({
   ...userToJson(user),
+  ...(Object.keys(user.previews).length > 0 && { Previews: user.previews }),
   StackGrants: deps.listAccounts(user).map(userToJson),
 })
 

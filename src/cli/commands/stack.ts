@@ -18,6 +18,7 @@ import { checkName, COMPOSE_FILE } from '../stack/options.ts'
 import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
+import { stackRunCommand } from '../stack/run.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
 import { stackGrant, stackRevoke } from '../user/grants.ts'
@@ -241,6 +242,7 @@ const stack: GroupSpec = {
     ps,
     stackRevoke,
     rm,
+    stackRunCommand,
     services,
     stackUpdate,
   ],

@@ -21,7 +21,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
   CONFIRM,
   {
     flags: '--data-from <stack>',
-    help: "Fill the volumes of a new stack with a copy of another stack's (Essaim only)",
+    help: "Fill the volumes with a copy of another stack's (Essaim only)",
   },
   { flags: '--prune', help: 'Prune services that are no longer referenced' },
   {

@@ -52,6 +52,7 @@ import type { HttpPeers, Peers } from '../../shared/peer/index.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../shared/api-types/containers.ts'
 import type { ImageConfig } from '../../shared/api-types/images.ts'
+import { forwardRoute, runRoutes } from '../../api/routes/runs.ts'
 import {
   readBuildFacts,
   managerHeaders,
@@ -193,6 +194,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),
     ...stackGitRoutes({ control }),
+    ...runRoutes({ control, clock }),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),
@@ -217,6 +219,7 @@ export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): reado
   return [
     ...containerRoutes(engine, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
     ...execRoutes(engine),
+    forwardRoute(engine),
   ]
 }
 

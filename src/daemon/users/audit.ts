@@ -41,8 +41,10 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE =
   /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
-const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/exec\//
+const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/(exec|runs)\//
 const UPLOAD = 'POST /stacks/{name}/files/{tree}'
+const RUN = 'POST /stacks/{name}/runs'
+const FORWARD = 'POST /containers/{id}/forward'
 const REFUSALS =
   /^(not-granted|user-removed|(users|sessions)-unconfirmed|session-unknown|link-used|certificate-(required|unknown|expired))$/
 /** After an error of these classes, the leader may have made the change. */
@@ -56,14 +58,14 @@ export class AuditLog {
   readonly #logins: RateLimit
   /** Port scanners must not keep the disks busy. */
   readonly #strangers: RateLimit
-  /** One deployment sends its files in many requests. So they are noted once a minute for each key, stack and result. */
-  readonly #uploads: RateLimit
+  /** Uploads and forwarded ports take many requests. So they are noted once a minute for each key, object and result. */
+  readonly #series: RateLimit
   readonly #credentials = new WeakMap<ApiRequest['exchange'], string>()
 
   constructor(needs: AuditNeeds) {
     this.#needs = needs
     this.#logins = new RateLimit(needs, { perSecond: 1 / 3_600, burst: 1, maxKeys: 10_000 })
-    this.#uploads = new RateLimit(needs, { perSecond: 1 / 60, burst: 1, maxKeys: 10_000 })
+    this.#series = new RateLimit(needs, { perSecond: 1 / 60, burst: 1, maxKeys: 10_000 })
     this.#strangers = new RateLimit(needs, { perSecond: 1 / 10, burst: 20, maxKeys: 10_000 })
   }
 
@@ -148,7 +150,8 @@ export class AuditLog {
         // The leader completes a change even if the client leaves before the answer.
         const failure = isAdmitted && exchange.signal.aborted ? 'unknown' : 'failed'
         const Result = isRefused ? 'refused' : outcome.error === undefined && outcome.status < 400 ? 'ok' : failure
-        if (key === UPLOAD && !this.#uploads.take(`${this.#credentials.get(exchange) ?? ''} ${name} ${Result}`)) return
+        const series = `${this.#credentials.get(exchange) ?? ''} ${name} ${sent.detail} ${Result}`
+        if ([UPLOAD, FORWARD].includes(key) && !this.#series.take(series)) return
         const changes = formatChanges(stored?.rights ?? [], listSentRights(key, exchange, stored))
         const done = [sent.detail, describeRequest(key, exchange), changes].filter((text) => text !== '').join('; ')
         const Detail = mayHaveEffect(Result) ? done : formatFailure(outcome, isRefused)
@@ -160,7 +163,7 @@ export class AuditLog {
   async #lookUp(key: string, reference: string): Promise<string> {
     const { control } = this.#needs
     const signal = AbortSignal.timeout(LOOKUP_TIMEOUT_MS)
-    if (/\/containers\/.*\/(exec|archive)$/.test(key)) {
+    if (/\/containers\/.*\/(exec|archive|forward|attach)$/.test(key)) {
       const { tasks } = await control.listTasks({ filters: { _container: { values: [reference] } } }, signal)
       const [task, another] = tasks
       return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference
@@ -216,6 +219,7 @@ const clean = (text: string, length = MAX_TEXT_LENGTH): string =>
 /** `POST /services/{id}/update` is `service update`, and `DELETE /secrets/{id}` is `secret remove`. */
 function formatAction(key: string): string {
   if (key === UPLOAD) return 'stack upload'
+  if (key === RUN) return 'stack run'
   const [method = '', path = ''] = key.split(' ')
   const [noun = 'request', ...words] = path.split('/').filter((word) => /^(?!json$)\w/.test(word))
   return [noun.replace(/s$/, ''), ...words, ...(VERBS[method] ? [VERBS[method]] : [])].join(' ')
@@ -234,10 +238,13 @@ function sentNames({ exchange }: ApiRequest, key: string): { readonly name: stri
     const value = path.reduce(readField, body)
     return typeof value === 'string' ? value : ''
   }
+  const program = (field: string): string => /^[\w./-]{2,}$/.exec(text(field, '0'))?.[0] ?? ''
   // Only what the route reads counts. Otherwise a client could choose what the log says.
   const findDetail = (): string => {
     if (/^POST \/(dashboard|users)\/links$/.test(key)) return text('User')
-    if (key.endsWith('/exec')) return /^[\w./-]{2,}$/.exec(text('Cmd', '0'))?.[0] ?? ''
+    if (key.endsWith('/exec')) return program('Cmd')
+    if (key === RUN) return `${text('Service')} ${program(text('Entrypoint', '0') ? 'Entrypoint' : 'Cmd')}`.trim()
+    if (key === FORWARD) return `port ${Number(exchange.query.text('port'))}`
     if (key.endsWith('/certificate')) return readField(body, 'KeepOld') === true ? 'key added' : 'keys replaced'
     const rollback = key === 'POST /services/{id}/update' ? (exchange.query.text('rollback') ?? '') : ''
     if (rollback === 'previous') return 'rollback'

@@ -16,6 +16,7 @@ import { containerName } from '../../shared/service-spec/templates.ts'
 /** Per user. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 256
 const READS = ['GET /containers/{id}/json', 'GET /containers/{id}/logs', 'GET /containers/{id}/stats']
+const ONLY_FOR_RUNS = ['POST /containers/{id}/attach', 'POST /containers/{id}/resize']
 
 export class TaskContainers {
   readonly #engine: Pick<ContainerEngine, 'list'>
@@ -33,6 +34,8 @@ export class TaskContainers {
       control.findContainer({ reference, enters: !READS.includes(key) }, ctx.signal)
     const onTask = async (ctx: RouteContext): Promise<void> => {
       const task = await find(ctx, ctx.params['id'] ?? '')
+      if (ONLY_FOR_RUNS.includes(key) && task.oneOff === undefined)
+        throw refusal(user, '', 'attach to the task of a service', { advice: 'use "exec" or "stack run"' })
       ctx.params = { id: task.id }
       if (key === 'POST /containers/{id}/exec') await this.#createExec(ctx, user, route, task)
       else if (key === 'GET /containers/{id}/json' && !isOwn(user, task)) ctx.json(200, describe(task))
@@ -93,7 +96,7 @@ export class TaskContainers {
   }
 }
 
-const isOwn = (user: StoredUser, task: Task): boolean => mayDeploy(user, ownerOf(task.serviceAnnotations?.labels))
+const isOwn = (user: StoredUser, task: Task): boolean => mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && (task.oneOff?.userId ?? user.id) === user.id
 
 /** Returns what `docker logs` needs to know. The real answer has the environment and the command. */
 function describe(task: Task): object {

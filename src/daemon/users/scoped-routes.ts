@@ -24,6 +24,7 @@ import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import { systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
+import { runRoutes } from '../../api/routes/runs.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
@@ -83,6 +84,7 @@ export class ScopedRoutes {
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
       ...stackGitRoutes({ control }),
+      ...runRoutes({ control, clock }),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),
       ...swarmVolumeRoutes({ control, clock }),

@@ -97,7 +97,7 @@ async function findOtherVersion(components: GuardComponents, task: Task, files: 
 
 function withReports(controller: TaskController, task: Task, components: GuardComponents): TaskController {
   const hasData = task.earlierDatabase !== undefined || listDataMounts(task.spec).length > 0
-  if (!hasData || task.jobIteration !== undefined) return controller
+  if (!hasData || task.jobIteration !== undefined || task.oneOff !== undefined) return controller
   return {
     ...controller,
     async wait(signal) {

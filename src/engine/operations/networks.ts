@@ -3,6 +3,7 @@ import { changeDurably } from '../context.ts'
 import type { ContainerNetworks } from '../contract.ts'
 import { connectNetwork, disconnectNetwork, leaveClusterNetworks, removeStaleEndpoint } from '../network/connections.ts'
 import type { EngineParts } from '../parts.ts'
+import { conflict } from '../../shared/base/errors.ts'
 
 export function createContainerNetworks({ context, get }: EngineParts): ContainerNetworks {
   return {
@@ -16,6 +17,18 @@ export function createContainerNetworks({ context, get }: EngineParts): Containe
       return changeDurably(context, get(reference), (container) =>
         disconnectNetwork(context, container, network, force),
       )
+    },
+
+    async dial(reference, port) {
+      const { id, running, facts } = get(reference)
+      const { plane } = context.options
+      if (!running) throw conflict('container-not-running', `container ${facts.name} is not running`)
+      const sandbox = facts.hostConfig.NetworkMode === 'host' ? undefined : plane.sandbox(id)
+      if (sandbox === undefined)
+        throw conflict('shared-network', `${facts.name} uses the network of its host or of another container, so its ports are not its own`)
+      const socket = await plane.dial(sandbox, port)
+      if (socket === undefined) throw conflict('port-closed', `nothing accepts connections on port ${port} in ${facts.name}`)
+      return socket
     },
 
     findAttachedName(containerId, taskId) {

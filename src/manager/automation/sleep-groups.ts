@@ -2,14 +2,14 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
-import { isBeingReleased } from '../service-state.ts'
+import { isBeingReleased, listOneOffTasks } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies } from './policy.ts'
 
 export interface SleepGroup {
   /** One of its services has a route, so a request can wake it. */
   readonly isRouted: boolean
-  /** It has requests, or a release is in progress. */
+  /** It has requests, or a release or a command is in progress. */
   readonly isNeeded: boolean
   /** It is needed, and the services without routes do not run yet. */
   readonly isStarting: boolean
@@ -47,10 +47,11 @@ export function findSleepGroups(
     (nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS || ![...view.tasks({ serviceId: id })].some(isRunning))
   const stacks = Map.groupBy(members, ({ spec }) => ownerOf(spec?.annotations?.labels))
   return new Map(
-    [...stacks.values()].flatMap((services) => {
+    [...stacks].flatMap(([stack, services]) => {
       const routed = services.filter((service) => hasRoutes(service, view))
       const others = services.filter((service) => !routed.includes(service))
-      const isNeeded = services.some((service) => isRequested(service) || isBeingReleased(view, service))
+      const hasCommand = listOneOffTasks(view, stack).length > 0
+      const isNeeded = hasCommand || services.some((service) => isRequested(service) || isBeingReleased(view, service))
       const group = {
         isRouted: routed.length > 0,
         isNeeded,

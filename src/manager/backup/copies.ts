@@ -1,5 +1,5 @@
-/** Fills the volumes of a new stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
-import { MountType, Service, type Mount, type Node, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
+/** Fills the volumes of a stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
+import { MountType, Service, type Mount, type Node, type ServiceSpec, type Volume, type ReleaseStep } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -15,9 +15,10 @@ import {
   toUser,
   trackedMounts,
   withOwner,
-  writableMounts,
-} from '../volumes/mounts.ts'
-import { abortOperation, newVolume, startOperation } from '../volumes/operations.ts'
+  writableMounts, servicesUsing } from '../volumes/mounts.ts'
+import { abortOperation, newVolume, startOperation, keptSuffix } from '../volumes/operations.ts'
+import { groupOf, isSettled } from '../volumes/moves.ts'
+import { STACK_VOLUMES_LEVEL } from '../../shared/base/feature-level.ts'
 import { groupVolumes, nameOf, NO_DATA, usersOf } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
@@ -32,6 +33,8 @@ export interface VolumeCopyPlan extends Pick<Volume, 'name' | 'driver' | 'labels
   readonly source: Volume
   /** The mounts of the new stack that get the copy. */
   readonly mounts: readonly Mount[]
+  /** The existing volume whose data the copy replaces. */
+  readonly replaced?: Volume | undefined
 }
 
 /** Each takes up to two of a transaction's 200 changes. */
@@ -55,14 +58,41 @@ export function planCopies(view: ReadView, request: StackCopy): readonly VolumeC
   const plans = owned.filter(isCurrent).flatMap((source) => planCopy(request, source) ?? [])
   if (plans.length === 0) throw refuse(`it has no volume that ${to} would mount too`)
   if (plans.length > MAX_COPIES) throw refuse(`it has more than ${MAX_COPIES} volumes`)
-  for (const { name, source } of plans) {
+  for (const { source } of plans) {
     const obstacle = source.secretHash === '' ? `volume ${source.name} has no data yet` : obstacleOf(view, source)
     if (obstacle !== '') throw refuse(obstacle)
-    if (view.byName('volume', name).length === 0) continue
-    const advice = `deploy without --data-from, or first remove the stack and run "essaim volume rm ${name}"`
-    throw alreadyExists('volume-exists', `the volume ${name} exists, and is not overwritten; ${advice}`)
   }
-  return plans
+  const complete = plans.map((plan) => ({ ...plan, replaced: findReplaced(view, plan, plans) }))
+  for (const plan of complete) {
+    const obstacle = findRefreshObstacle(view, to, plan, complete)
+    if (obstacle === undefined) continue
+    throw alreadyExists('volume-exists', `the volume ${plan.name} exists, and is not overwritten: ${obstacle}`)
+  }
+  return complete
+}
+
+/** Among several volumes of one name, each gets the data of its own node. */
+function findReplaced(view: ReadView, { name, source }: VolumeCopyPlan, all: readonly VolumeCopyPlan[]): Volume | undefined {
+  const existing = view.byName('volume', name)
+  const isSingle = existing.length === 1 && all.filter((plan) => plan.name === name).length === 1
+  return existing.find(({ nodeId }) => isSingle || nodeId === source.nodeId)
+}
+
+function findRefreshObstacle(view: ReadView, stack: string, { name, source, replaced }: VolumeCopyPlan, all: readonly VolumeCopyPlan[]): string | undefined {
+  const planOf = ({ id }: Volume) => all.find((plan) => plan.replaced?.id === id)
+  const stale = view.byName('volume', name).find((volume) => planOf(volume) === undefined)
+  if (stale !== undefined) return `the one on ${stale.hostname} would get no copy; first run "essaim volume rm ${stale.id}"`
+  if (replaced === undefined) return undefined
+  const owners = [replaced.labels, ...servicesUsing(view, replaced).map(({ spec }) => spec?.annotations?.labels)]
+  if (replaced.hasContainers || owners.some((labels) => ownerOf(labels) !== stack)) return `it does not belong to ${stack} alone`
+  if (!isSettled(replaced)) return 'it is being created, moved, replaced or removed'
+  const obstacle = obstacleOf(view, replaced)
+  if (obstacle !== '') return obstacle
+  // A copy is made on the node of its source, and a task needs all its volumes on one node.
+  const apart = groupOf(view, replaced).volumes.find((each) => (planOf(each)?.source ?? each).nodeId !== source.nodeId)
+  if (apart === undefined) return undefined
+  const moved = planOf(apart)?.source ?? apart
+  return `its tasks also need ${apart.name}; first run "essaim volume move ${moved.name} ${source.hostname}"`
 }
 
 /** Returns the writable volumes of the new stack that get no copy. */
@@ -125,48 +155,69 @@ function findSlots({ mode }: ServiceSpec, claimed: readonly number[], { claims }
   return slots.filter((slot) => slot !== GLOBAL_SLOT && slot <= replicas)
 }
 
-/** Creates the volumes on the nodes of their sources. Those of one task are copied at one point in time. Returns their ids. */
+/** The volumes that were created for copies, and the earlier data of those that existed. */
+export type StartedCopies = Pick<ReleaseStep, 'volumeIds' | 'replacedData'>
+
+/** Starts the copies on the nodes of their sources. The volumes of one task are copied at one point in time. */
 export function startCopies(
   view: WriteView,
   plans: readonly VolumeCopyPlan[],
   { newId, nowMs }: { newId(): string; readonly nowMs: number },
-): readonly string[] {
-  return groupVolumes(plans.map(({ source }) => source)).flatMap((group) => {
+): StartedCopies {
+  const volumeIds: string[] = []
+  const replacedData: Record<string, string> = {}
+  const suffix = keptSuffix(view, plans, 'before-restore', nowMs)
+  for (const group of groupVolumes(plans.map(({ source }) => source))) {
     const limits = group.flatMap((source) => usersOf(view, source)).flatMap(({ policy }) => policy.maxPauseMs ?? [])
     const shared = { volumes: group.length, maxPauseMs: limits.length > 0 ? Math.min(...limits) : MAX_PAUSE_MS }
-    const operation = { id: newId(), fenced: true, startedAtMs: nowMs }
-    return plans
-      .filter(({ source }) => group.includes(source))
-      .map((plan) => {
-        const { name, secretHash, generation, nodeId, hostname, namedFor } = plan.source
-        const id = newId()
-        const node = view.get('node', nodeId) as Node
-        // `missing` keeps the node from creating it empty.
-        const created = { ...newVolume({ id, ...plan }, node), claims: plan.claims, missing: true }
-        view.create('volume', withOwner({ ...created, hostname, namedFor }, nameOfNode(node)))
-        const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
-        startOperation(view, [view.get('volume', id) as Volume], { ...operation, nodeId, kind })
-        return id
-      })
-  })
+    const operation = { id: newId(), startedAtMs: nowMs }
+    for (const plan of plans.filter(({ source }) => group.includes(source))) {
+      const { name, secretHash, generation, nodeId } = plan.source
+      const kind = { $case: 'copy', value: { name, dataId: secretHash, generation, ...shared } } as const
+      const target = withSourceStack(view, plan.replaced ?? createTarget(view, plan, newId()), plan.source)
+      const oldData = plan.replaced ? { keepAs: () => plan.name + suffix } : { fenced: true }
+      startOperation(view, [target], { ...operation, ...oldData, nodeId, kind })
+      if (plan.replaced) replacedData[target.id] = target.secretHash
+      else volumeIds.push(target.id)
+    }
+  }
+  return { volumeIds, replacedData }
 }
+
+function createTarget(view: WriteView, plan: VolumeCopyPlan, id: string): Volume {
+  const { nodeId, hostname, namedFor } = plan.source
+  const node = view.get('node', nodeId) as Node
+  // `missing` keeps the node from creating it empty.
+  const created = { ...newVolume({ id, ...plan }, node), claims: plan.claims, missing: true }
+  view.create('volume', withOwner({ ...created, hostname, namedFor }, nameOfNode(node)))
+  return view.get('volume', id) as Volume
+}
+
+function withSourceStack(view: ReadView, target: Volume, source: Volume): Volume {
+  if ((view.cluster()?.featureLevel ?? 0) < STACK_VOLUMES_LEVEL) return target
+  return { ...target, copiedFrom: ownerOf(source.labels) }
+}
+
+const listTargets = ({ volumeIds, replacedData }: StartedCopies): readonly string[] => [...volumeIds, ...Object.keys(replacedData)]
 
 /** Returns the names of the volumes that are not complete yet, and the first error, or ''. */
-export function followCopies(view: ReadView, ids: readonly string[]) {
-  const volumes = ids.map((id) => view.get('volume', id))
-  const errors = volumes.flatMap((volume) => {
-    if (volume === undefined) return 'a copied volume was removed'
-    if (volume.operation !== undefined || volume.secretHash !== '') return []
-    return `cannot fill the volume ${volume.name}: ${volume.failures.at(-1)?.reason ?? 'it was cancelled'}`
-  })
-  return { open: volumes.flatMap((volume) => (volume?.secretHash === '' ? volume.name : [])), error: errors[0] ?? '' }
+export function followCopies(view: ReadView, copies: StartedCopies) {
+  const volumes = listTargets(copies).flatMap((id) => view.get('volume', id) ?? [])
+  const unfilled = volumes.filter(({ id, secretHash }) => secretHash === (copies.replacedData[id] ?? ''))
+  const open = unfilled.map(({ name }) => name)
+  if (volumes.length < listTargets(copies).length) return { open, error: 'a copied volume was removed' }
+  const failed = unfilled.find(({ operation }) => operation?.kind?.$case !== 'copy')
+  if (failed === undefined) return { open, error: '' }
+  return { open, error: `cannot fill the volume ${failed.name}: ${failed.failures.at(-1)?.reason ?? 'it was cancelled'}` }
 }
 
-/** Removes the copies of a release that has failed, so that it can be repeated. Those that a service uses stay. */
-export function dropCopies(view: WriteView, ids: readonly string[], nowMs: number): void {
-  for (const id of ids) {
+/** Ends the copies of a release that has failed, and removes the new volumes that no service uses. */
+export function dropCopies(view: WriteView, copies: StartedCopies, nowMs: number): void {
+  for (const id of listTargets(copies)) {
     const { operation } = view.get('volume', id) ?? {}
     if (operation?.kind?.$case === 'copy') abortOperation(view, operation.id, 'the release has ended', nowMs, true)
+  }
+  for (const id of copies.volumeIds) {
     const volume = view.get('volume', id)
     if (volume === undefined || volume.operation || volume.hasContainers || findNeedingService(view, volume)) continue
     if (volume.secretHash === '') view.remove('volume', id)

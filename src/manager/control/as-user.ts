@@ -5,7 +5,7 @@
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
-import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize } from '../../shared/access/index.ts'
+import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize, judgeEntry } from '../../shared/access/index.ts'
 import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../shared/access/index.ts'
 import { judgeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -15,7 +15,7 @@ import { ProcessorShare } from '../../shared/base/processor-share.ts'
 import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
-import { find } from './references.ts'
+import { find, findTask } from './references.ts'
 import { tasksOfContainer } from './tasks.ts'
 
 type UserCaller = Extract<RpcCaller, { kind: 'user' }>
@@ -198,6 +198,7 @@ function findContainer(deployer: Deployer, view: ReadView, { reference, enters }
   if (task === undefined) throw notFound('no-such-container', `No such container: ${reference}`)
   if (tasks.length > 1 && tasks.every((each) => containerOf(each).startsWith(reference)))
     throw invalidArgument('container-ambiguous', `Multiple IDs found with provided prefix: ${reference}`)
-  if (enters) judgeShell(deployer, task)
+  // The user sees only a part of the spec of a preview's task.
+  if (enters) judgeEntry(deployer, findTask(view, task.id))
   return redactTask(task)
 }

@@ -42,6 +42,7 @@ export { createStatusHandlers } from './status.ts'
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'
 type ReleaseHandlers = `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent'
+type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 
 /** The handlers of `ControlService` that this folder implements. */
@@ -51,6 +52,7 @@ export type ControlHandlers = Omit<
   | keyof StatusHandlers
   | ReleaseHandlers
   | GitHandlers
+  | RunHandlers
   | MaintenanceHandlers
   | keyof BuildHandlers
   | 'updateVolume'

@@ -190,7 +190,8 @@ export function checkUnused(view: ReadView, network: Network): void {
     throw inUse('network', `network ${network.id} is in use by service ${service.id}${nameIfVisible(view, service.id)}`)
   for (const task of view.tasks({ networkId: network.id })) {
     const ends = task.desiredState > TaskState.COMPLETE || (task.status?.state ?? TaskState.NEW) > TaskState.RUNNING
-    if (!ends) throw inUse('network', `network ${network.id} is in use by task ${task.id}`)
+    // A one-off task ends with its network, so that a forgotten console does not hold up `stack rm`.
+    if (!ends && task.oneOff === undefined) throw inUse('network', `network ${network.id} is in use by task ${task.id}`)
   }
 }
 

@@ -64,6 +64,8 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
     if (!filters.labels('label', task.serviceAnnotations?.labels ?? {})) continue
     if (!(filters.has('runtime') ? filters.matches('runtime', runtimeOf(task)) : runtimeOf(task) === 'container'))
       continue
+    // Docker's clients expect a service for each task in a list.
+    if (task.oneOff !== undefined && container === undefined) continue
     if (upToDate && !isUpToDate(view, task)) continue
     yield withVolumeNotice(view, task)
   }

@@ -23,7 +23,7 @@ export function decideTask(
   nowMs: number,
 ): readonly StoreStep[] {
   const serviceRemoved = task.serviceId !== '' && service === undefined
-  const endedAttachment = task.serviceId === '' ? isDead(task) : false
+  const endedAttachment = task.serviceId === '' && task.oneOff === undefined && isDead(task)
   if (serviceRemoved || endedAttachment || task.desiredState === TaskState.REMOVE) {
     if ((isDead(task) && !mayStillReport(task, node)) || isUnplaced(task) || node === undefined)
       return [{ type: 'remove', taskId: task.id }]

@@ -12,7 +12,7 @@ import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
 import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
-import { openBoundSocket } from './sockets.ts'
+import { createTcpSocket, openBoundSocket } from './sockets.ts'
 import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, KernelResult } from '../model/steps.ts'
 import { redirectFlows } from './udp-flows.ts'
 
@@ -83,6 +83,7 @@ const executors: Executors = {
     ),
   'socket.open': (spaces, step) =>
     spaces.within(step.ns, () => openBoundSocket(step.protocol, step.address, step.port)),
+  'socket.create': (spaces, step) => spaces.within(step.ns, () => createTcpSocket(step.address)),
   'socket.close': (_, step) => closeDescriptor(step.fd),
   'holder.open': (spaces) => spaces.held.open(),
   'holder.adopt': (spaces, step) => spaces.held.adopt(step.holder),

@@ -2,6 +2,7 @@
  * Creates sockets in a namespace and returns their descriptors. Any thread can use them with `dgram.bind({fd})` and
  * `server.listen({fd})`.
  */
+import { constants } from 'node:os'
 import { libc } from '../../shared/base/libc.ts'
 import type { OpenedSocket } from '../model/steps.ts'
 import { addressBytes, familyOf } from './addresses.ts'
@@ -16,8 +17,7 @@ import {
   SOCK_DGRAM,
   SOCK_NONBLOCK,
   SOCK_STREAM,
-  SOL_SOCKET,
-} from './libc.ts'
+  SOL_SOCKET, lastErrno } from './libc.ts'
 
 /** Backlog of listen(2). Sockets that only reserve a port receive no connections, because the rules redirect them. */
 const BACKLOG = 128
@@ -47,6 +47,19 @@ export function openBoundSocket(protocol: 'tcp' | 'udp' | 'sctp', address: strin
     libc.close(fd)
     throw thrown
   }
+}
+
+/** Creates a socket in the current namespace, for `connectSocket`. */
+export function createTcpSocket(address: string): number {
+  return check(libc.socket(familyOf(address), SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0), 'open a TCP socket')
+}
+
+/** Begins to connect, or tells how far that is. It never blocks, and any thread may call it. */
+export function connectSocket(fd: number, address: string, port: number): 'connected' | 'pending' | 'failed' {
+  const name = socketAddress(address, port)
+  if (libc.connect(fd, name, name.length) === 0) return 'connected'
+  const { EINPROGRESS, EALREADY } = constants.errno
+  return [EINPROGRESS, EALREADY].includes(lastErrno()) ? 'pending' : 'failed'
 }
 
 export function socketAddress(address: string, port: number): Buffer {

@@ -192,6 +192,8 @@ export type KernelStep = Tolerant &
         readonly address: string
         readonly port: number
       }
+    /** Returns the descriptor of a TCP socket that can connect to this address. */
+    | { readonly do: 'socket.create'; readonly ns: string; readonly address: string }
     | { readonly do: 'socket.close'; readonly fd: number }
     /** Returns the queues' descriptors that the holder must inherit. Creates the queues when there are none. */
     | { readonly do: 'holder.open' }

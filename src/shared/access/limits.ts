@@ -1,8 +1,8 @@
 /** Keeps a deployer from using up the cluster. */
-import { MountType, UpdateState } from '../../../proto/gen/objects.ts'
-import type { Config, Secret, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { MountType, Service, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
+import type { Config, Secret, ServiceSpec, Task } from '../../../proto/gen/objects.ts'
 import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
-import { ownerOf } from '../base/stack-labels.ts'
+import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { stackAccountId } from './stack-grants.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
@@ -175,6 +175,12 @@ export function judgeResources(
   judgeLimitsOf({ ...deployer, user }, RESOURCES, change)
 }
 
+/** Returns a service that counts against the limits as the one-off task does. */
+export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service {
+  const annotations = { labels: { [STACK_LABEL]: ownerOf(serviceAnnotations?.labels) } }
+  return Service.fromPartial({ id, spec: { annotations, task: spec, mode: { mode: { $case: 'replicated', value: { replicas: 1 } } } } })
+}
+
 function judgeLimitsOf(
   deployer: Deployer,
   resources: readonly (typeof RESOURCES)[number][],
@@ -182,7 +188,8 @@ function judgeLimitsOf(
 ): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
-  const services = [...facts.list('service')].filter(
+  const oneOffs = [...facts.tasks({ serviceId: '' })].filter(({ oneOff, desiredState }) => oneOff && desiredState < TaskState.REMOVE)
+  const services = [...facts.list('service'), ...oneOffs.map(toSingleReplica)].filter(
     (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),
   )
   for (const { key, field, noun, option } of resources) {

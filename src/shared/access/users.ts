@@ -11,6 +11,7 @@ import type {
   Service,
   ServiceVersions,
   StackVariables,
+  Task,
   Volume,
 } from '../../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../../proto/gen/objects.ts'
@@ -38,6 +39,7 @@ interface Kinds {
 export interface WholeStore {
   get<K extends keyof Kinds>(kind: K, id: string): Kinds[K] | undefined
   list<K extends keyof Kinds>(kind: K): Iterable<Kinds[K]>
+  tasks(query: { readonly serviceId: string }): Iterable<Task>
   cluster(): Cluster | undefined
 }
 

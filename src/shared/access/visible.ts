@@ -50,7 +50,9 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
 
   task(user, task: Task): Task | undefined {
     if (!maySee(user, ownerOf(task.serviceAnnotations?.labels))) return undefined
-    if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels))) return task
+    // The command line of a one-off task may have a personal password.
+    const isPrivate = task.oneOff !== undefined && task.oneOff.userId !== user.id
+    if (mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && !isPrivate) return task
     const { spec, annotations, serviceAnnotations } = task
     const names = { annotations: bare(annotations), serviceAnnotations: bare(serviceAnnotations) }
     const error = findTaskError(task.status)

@@ -105,6 +105,12 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     ListTasks: forUsers(reading(CONTROL)),
     GetTask: forUsers(reading(CONTROL)),
   },
+  runs: {
+    CreateRun: forUsers(CONTROL),
+    FollowRun: forUsers(CONTROL),
+    StartRun: forUsers(CONTROL),
+    RemoveRun: forUsers(CONTROL),
+  },
   networks: {
     CreateNetwork: forUsers(CONTROL),
     ListNetworks: forUsers(reading(CONTROL)),
@@ -240,6 +246,7 @@ export const NODE_ROUTES: Readonly<Record<string, Rule>> = {
   'HEAD /containers/{id}/archive': { callers: MANAGERS, reads: true },
   'GET /containers/{id}/archive': { callers: MANAGERS, reads: true },
   'PUT /containers/{id}/archive': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/forward': { callers: MANAGERS, reads: false },
   'POST /containers/{id}/exec': { callers: MANAGERS, reads: false },
   'POST /exec/{id}/start': { callers: MANAGERS, reads: false },
   'POST /exec/{id}/resize': { callers: MANAGERS, reads: false },

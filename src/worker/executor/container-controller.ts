@@ -88,6 +88,7 @@ const NEVER_STARTED = '0001-01-01'
 const DEFAULT_GRACE_NS = 10e9
 /** As the engine reports it for a container that has ended with its machine. */
 const LOST_WITH_NODE: Exit = { exitCode: 255, error: NODE_WENT_DOWN }
+const LOST_CLIENT: Exit = { exitCode: 0, error: 'lost its client, because essaimd on its node has restarted' }
 const UNHEALTHY = 'dockerexec: unhealthy container'
 
 export function containerController(components: ControllerComponents, task: () => Task): TaskController {
@@ -111,6 +112,8 @@ class ContainerController {
   readonly #components: ControllerComponents
   readonly #task: () => Task
   #id: string | undefined
+  /** False if an earlier essaimd has created the container. */
+  #isCreatedHere = false
   /** Resolves when the container was started, could not be started, or is no longer needed. */
   readonly #startSettled = Promise.withResolvers<undefined>()
 
@@ -178,6 +181,7 @@ class ContainerController {
         ...this.#extras(task, dependencies, request.Env ?? []),
       })
       this.#id = id
+      this.#isCreatedHere = true
     })
   }
 
@@ -317,6 +321,11 @@ class ContainerController {
   async wait(signal: AbortSignal): Promise<Exit> {
     if (await this.#isLost()) return LOST_WITH_NODE
     const container = await this.#existing()
+    // A part of its input or output is lost, so it must not count as a success.
+    if (this.#task().oneOff?.isDependency === false && !this.#isCreatedHere) {
+      await this.#stop(container.Id)
+      return LOST_CLIENT
+    }
     const health = this.#watchHealth(container.Id)
     const ended = new AbortController()
     try {

@@ -63,6 +63,7 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
   const isOfDeployer = CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})
   return {
     ...settings,
+    ...(task.oneOff && { StdinOnce: true }),
     Env: [...(settings.Env ?? []), ...genericResourceEnvironment(task.assignedGenericResources)],
     Labels: { ...settings.Labels, ...systemLabels(task) },
     ExposedPorts: Object.fromEntries(ports.map((port) => [portKey(port), {}])),
@@ -114,7 +115,8 @@ function systemLabels(task: Task): Record<string, string> {
     'com.docker.swarm.task.name': containerName(task),
     'com.docker.swarm.node.id': task.nodeId,
     'com.docker.swarm.service.id': task.serviceId,
-    'com.docker.swarm.service.name': task.serviceAnnotations?.name ?? '',
+    // The name of a service must not lead to a one-off task.
+    'com.docker.swarm.service.name': task.oneOff ? '' : (task.serviceAnnotations?.name ?? ''),
   }
 }
 

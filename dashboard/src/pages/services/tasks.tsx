@@ -5,6 +5,7 @@ import { useNodes, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import { createUsageColumns, useShapes } from '../../plots/sparkline.tsx'
 import * as ui from '../../ui/index.ts'
+import { useShellStack } from '../../data/user.ts'
 import { describeTask, explainPlacement, findShownTasks, isOfCurrentVersion, toSlotName } from './explain.ts'
 
 /** More would push the plots out of sight. */
@@ -72,9 +73,10 @@ function TaskState({ task, service }: { readonly task: Task; readonly service: S
 }
 
 function ShellButton({ task }: { readonly task: Task }) {
+  const stack = useShellStack()
   if (useIsLost(task) || task.Status.State !== 'running') return null
   return (
-    <ui.ActionButton action="shell" target={task.ID} role="deployer" class="quiet small">
+    <ui.ActionButton action="shell" target={task.ID} role="deployer" stack={stack} class="quiet small">
       Shell
     </ui.ActionButton>
   )

@@ -4,13 +4,14 @@ import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.t
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { isCancellation, formatPublicCause } from '../../../shared/causes/releases.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
-import { dropCopies } from '../../backup/index.ts'
 import { endImages } from '../images/index.ts'
 import { checkUnused } from '../../control/networks.ts'
 import { shorten } from '../../history/changes.ts'
 import { createdAtMs, isLost, isWanted, mayRun, stateOf } from '../../task-rules/task-life.ts'
 import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
+import { listOneOffTasks } from '../../service-state.ts'
+import type { WriteView } from '../../store/index.ts'
 import { adviseDataRollback, findStateBefore, hasAllPoints, hasExchangedData } from './data-history.ts'
 import { resumeOne } from './data-steps.ts'
 import { formatImage, isOtherServer } from './databases.ts'
@@ -19,12 +20,13 @@ import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { advisePeriodicPoints } from './point-steps.ts'
-import { hasEnded, isChange, isSameVersion, listServices, newStep } from './records.ts'
+import { hasEnded, isChange, isSameVersion, listServices, newStep, contentOf, listReleases, removeRelease } from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
 import { compareFiles, listProofs } from './unchanged-files.ts'
 import { restoreService, stopJob } from './writes.ts'
+import { endCopies } from './copies.ts'
 
 /** After this time the release ends all the same. The orchestrator keeps working towards the restored specs. */
 const GO_BACK_LIMIT_MS = 10 * 60_000
@@ -315,28 +317,32 @@ export function finish(run: Run): void {
   }
   const hasFailed = release.state === ReleaseState.REVERTING
   // This takes a transaction of its own.
-  const copied = release.steps.find(({ volumeIds }) => hasFailed && volumeIds.length > 0)
-  if (copied) {
-    dropCopies(view, copied.volumeIds, run.nowMs)
-    run.changeStep(copied, { volumeIds: [] })
-    return
-  }
+  if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
   else advisePeriodicPoints(run)
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.
   run.save()
-  removeUnused(run, (hasFailed ? content.created : content.obsolete).slice(0, MAX_REMOVALS))
+  removeUnused(view, release.stack, hasFailed ? listAbandoned(run) : content.obsolete)
 }
 
-function removeUnused({ view, release }: Run, objects: Run['content']['created']): void {
+/** After a failed first release, `stack run` needs its secrets and configs. They go when the stack is removed or forgotten. */
+function listAbandoned({ view, release, content }: Run): Run['content']['created'] {
+  const mayBeExamined = !release.cancelled && release.steps.some(hasChanged) && listServices(view, release.stack).length === 0
+  return content.created.filter(({ kind }) => kind === 'network' || !mayBeExamined)
+}
+
+/** Removes those of the secrets, configs and networks that nothing uses. */
+export function removeUnused(view: WriteView, stack: string, candidates: Run['content']['created']): void {
+  const objects = candidates.slice(0, MAX_REMOVALS)
   for (const kind of FILE_KINDS) {
     const files = objects.filter((each) => each.kind === kind && view.get(kind, each.id) !== undefined)
-    const needed = files.length === 0 ? undefined : listNeededFiles(view, release.stack, kind)
+    const needed = files.length === 0 ? undefined : listNeededFiles(view, stack, kind)
     for (const { id } of files) if (needed?.has(id) === false) view.remove(kind, id)
   }
   for (const network of objects.flatMap(({ kind, id }) => (kind === 'network' ? (view.get(kind, id) ?? []) : []))) {
+    if (listOneOffTasks(view).some(({ spec }) => spec?.networks.some(({ target }) => target === network.id))) continue
     try {
       checkUnused(view, network)
       view.remove('network', network.id)
@@ -345,4 +351,13 @@ function removeUnused({ view, release }: Run, objects: Run['content']['created']
       if (!(error instanceof EssaimError)) throw error
     }
   }
+}
+
+/** Removes the releases of a stack without services, and what the failed ones have left. */
+export function forgetStack(view: WriteView, stack: string): void {
+  const releases = listReleases(view, stack)
+  const failed = releases.filter(({ state }) => state === ReleaseState.FAILED)
+  const left = failed.flatMap((release) => contentOf(view, release).created)
+  for (const release of releases) removeRelease(view, release)
+  removeUnused(view, stack, left)
 }

@@ -13,10 +13,10 @@ import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { advance } from './advance.ts'
 import { resumeOne } from './data-steps.ts'
-import { abandon, goBack, revert } from './ending.ts'
+import { abandon, goBack, revert, forgetStack } from './ending.ts'
 import { collectPoints } from './point-steps.ts'
 import { record } from './recording.ts'
-import { isCarriedOut, isInProgress, listReleases, removeRelease, stackOfSpec } from './records.ts'
+import { isCarriedOut, isInProgress, listReleases, stackOfSpec } from './records.ts'
 import { Run, RunMemory, type RunContext } from './run.ts'
 
 export interface ReleaseLoopComponents {
@@ -183,8 +183,7 @@ export class ReleaseLoop extends RoundLoop {
 
   #step(view: WriteView, stack: string): void {
     const context = this.#contextOf(view)
-    const releases = listReleases(view, stack)
-    const [newest] = releases
+    const [newest] = listReleases(view, stack)
     if (newest !== undefined && isCarriedOut(newest)) {
       const run = new Run(context, newest)
       collectPoints(run)
@@ -202,7 +201,7 @@ export class ReleaseLoop extends RoundLoop {
       services.filter(({ spec }) => stackOfSpec(spec) === stack),
     )
     if (services.length === 0 && newest && forgetAtMs(listReleases(view, stack)[0] ?? newest) <= context.nowMs)
-      for (const release of releases) removeRelease(view, release)
+      forgetStack(view, stack)
   }
 
   /** For a step that can never succeed: it does not fit into a transaction, or has failed until the time limit. */

@@ -84,7 +84,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
     all.map(({ spec }) => withFiles(spec, files)),
   )
   const outcomes = tryAll(draft, sortServices(all, needs), builds, files)
-  const written = chooseWritten(draft, outcomes)
+  const written = chooseWritten(draft, wanted, outcomes)
   checkMovingJobs(written, movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
   for (const service of last) remove(draft, service)
@@ -339,7 +339,7 @@ function listChangedVolumes(before: ServiceSpec | undefined, spec: ServiceSpec):
 }
 
 /** Returns the services that get a step. Removes the jobs from the draft that do not outlive the release. */
-function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Outcome[] {
+function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readonly Outcome[]): readonly Outcome[] {
   const { view, stack } = draft.writer
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
@@ -348,6 +348,8 @@ function chooseWritten(draft: Draft, outcomes: readonly Outcome[]): readonly Out
   const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
   const runs = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback) return false
+    // The other stack's data may have an older schema.
+    if (dataFrom !== '') return true
     const undone = missing.find(({ name }) => name === entry.name)
     if (undone !== undefined) {
       draft.warnings.push(`${entry.name} runs, because the restored data is older than ${formatRun(undone)}`)

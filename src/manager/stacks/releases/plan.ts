@@ -13,6 +13,7 @@ import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
+import { restoresData } from '../../../shared/api-types/release-texts.ts'
 import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
@@ -125,6 +126,8 @@ function planDataSteps(
 ): Pick<Release, 'steps' | 'points'> {
   if (draft.restored.length > 0) return { steps: toDataRollbackSteps(draft, planned), points: [] }
   const steps = dataFrom === '' ? planned.steps : planCopyStep(draft, dataFrom, planned)
+  // Data that a copy replaces is kept anyway.
+  if (restoresData({ Changes: draft.changes })) return { steps, points: [] }
   const points = planPoints(draft, planned)
   return { steps: withPointStep(steps, points), points }
 }

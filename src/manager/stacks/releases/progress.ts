@@ -27,7 +27,7 @@ export function describeProgress(view: ReadView, release: Release, step: Release
       .filter(isOpen)
       .map(({ volumeName }) => volumeName)
       .join(', ')
-  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step.volumeIds).open.join(', ')}`.trim()
+  if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step).open.join(', ')}`.trim()
   if (step.kind === StepKind.BUILD)
     return (
       imagesState(view, release.id).builds.find(({ service, state }) => service === step.name && state === 'running')

@@ -21,8 +21,8 @@ export interface RouteDeclaration {
   readonly body?: z.ZodMiniObject
   /** The content type of a body that is not JSON. */
   readonly upload?: string
-  /** The status of a success. Default: 200. */
-  readonly status?: 201 | 204
+  /** The status of a success. Default: 200. After 101, the connection carries raw bytes in both directions. */
+  readonly status?: 101 | 201 | 204
   readonly reply?: z.ZodMiniType
   /** The schema of each message, for an answer with one JSON message per line. */
   readonly lines?: z.ZodMiniType

@@ -17,6 +17,7 @@ import { LOG_ROUTES } from './logs.ts'
 import { MAINTENANCE_ROUTES } from './maintenance.ts'
 import { METRICS_ROUTES } from './metrics.ts'
 import { RELEASE_ROUTES } from './releases.ts'
+import { RUN_ROUTES } from './runs.ts'
 import { STACK_VARIABLE_ROUTES } from './stack-variables.ts'
 import { STATUS_ROUTES } from './status.ts'
 import { USER_ROUTES } from './users.ts'
@@ -36,6 +37,7 @@ export const OWN_ROUTES = {
   ...MAINTENANCE_ROUTES,
   ...METRICS_ROUTES,
   ...RELEASE_ROUTES,
+  ...RUN_ROUTES,
   ...STACK_VARIABLE_ROUTES,
   ...STATUS_ROUTES,
   ...USER_ROUTES,

@@ -39,6 +39,8 @@ export const OwnUser = z.object({
   ...UserJson.shape,
   /** The accounts of the stacks that the user deploys. Earlier versions do not send them. */
   StackGrants: z.optional(z.array(UserJson)),
+  /** The stack of each preview that the user sees, by the preview's name. */
+  Previews: z.optional(z.record(TEXT, TEXT)),
 })
 export type OwnUser = Infer<typeof OwnUser>
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MountType, type DeepPartial, type Mount, type Volume } from '../../../../proto/gen/objects.ts'
-import { findSharedWrites, listUncopied, planCopies, startCopies } from '../../../../src/manager/backup/copies.ts'
+import { findSharedWrites, listUncopied, planCopies, startCopies, dropCopies } from '../../../../src/manager/backup/copies.ts'
 import { claimVolumes } from '../../../../src/manager/volumes/index.ts'
 import { toUser } from '../../../../src/manager/volumes/mounts.ts'
 import { named, scene, service, volume } from './scene.ts'
@@ -67,4 +67,22 @@ test('a volume that is named after an earlier hostname is copied, and the new ta
     return ids.map((id) => view.get('volume', id)?.name)
   })
   assert.deepEqual(names, ['staging_db', 'staging_old'])
+})
+
+test('an existing volume is untouched if its copy is given up, also when no service uses it', async () => {
+  const existing = volume('staging_db', [], { labels: labelsOf('staging') })
+  const { store, request, staging } = await stacks([], [], [existing])
+  await store.update((view) => {
+    assert.equal(view.get('service', staging.id), undefined)
+    const started = startCopies(view, planCopies(view, request), { newId: () => 'copy', nowMs: 0 })
+    assert.match(view.get('volume', existing.id)?.operation?.keepAs ?? '', /^staging_db\.before-restore-/)
+    dropCopies(view, started, 0)
+    const { operation, removing, secretHash } = view.get('volume', existing.id)!
+    assert.deepEqual([operation, removing, secretHash], [undefined, false, existing.secretHash])
+  })
+})
+
+test("a copy never replaces another stack's volume", async () => {
+  const { store, request } = await stacks([], [], [volume('staging_db', [], { labels: labelsOf('bank') })])
+  assert.throws(() => store.view((view) => planCopies(view, request)), { code: 'volume-exists' })
 })

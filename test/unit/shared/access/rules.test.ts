@@ -58,7 +58,7 @@ function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volu
   const facts = {
     get: () => undefined,
     list: (kind: string) => (kind === 'volume' ? volumes : []),
-    cluster: () => undefined,
+    tasks: () => [], cluster: () => undefined,
   }
   const stored = (each: ServiceSpec): Service => ({ ...Service.create(), spec: each })
   try {
@@ -265,6 +265,7 @@ test("the tasks that a running update can bring back by a rollback count towards
     const facts = {
       list: (kind: string) => (kind === 'service' ? [other] : []),
       get: () => undefined,
+      tasks: () => [],
     } as unknown as WholeStore
     judgeResources({ user, facts, images: [] }, undefined, { ...Service.create(), spec: scaled(50) })
   }

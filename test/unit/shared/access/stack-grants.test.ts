@@ -34,7 +34,7 @@ function service(stack: string, more: object = {}, container: object = {}): Serv
 function storeOf(users: readonly StoredUser[], services: readonly Service[] = []): WholeStore {
   const list = (kind: string): readonly { id: string }[] => ({ user: users, service: services })[kind] ?? []
   const get = (kind: string, id: string) => list(kind).find((each) => each.id === id)
-  return { list, get, cluster: () => undefined } as WholeStore
+  return { list, get, tasks: () => [], cluster: () => undefined } as WholeStore
 }
 
 /** Returns the refusal, or ''. */

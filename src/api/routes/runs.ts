@@ -1,0 +1,69 @@
+/** The routes of `essaim stack run` and `essaim port-forward` (Essaim only). */
+import { RunStatus } from '../../../proto/gen/runs.ts'
+import type { ContainerEngine } from '../../engine/contract.ts'
+import type { RunProgress } from '../../shared/api-types/routes/runs.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { hasClass } from '../../shared/base/errors.ts'
+import type { ControlClient } from '../control-client.ts'
+import { ownRoute } from '../own-route.ts'
+import type { ApiRoute } from '../route.ts'
+
+const RETRY_MS = 1_000
+
+interface RunRouteDeps {
+  readonly control: ControlClient
+  readonly clock: Clock
+}
+
+export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
+  const { control } = deps
+  return [
+    ownRoute('POST /stacks/{name}/runs', async ({ params, body, signal }) => {
+      const request = {
+        stack: params.name,
+        service: body.Service,
+        command: body.Cmd ?? [],
+        entrypoint: body.Entrypoint ?? [],
+        env: body.Env ?? [],
+        user: body.User ?? '',
+        workingDir: body.WorkingDir ?? '',
+        tty: body.Tty ?? false,
+      }
+      return { ID: (await control.createRun(request, signal)).taskId }
+    }),
+    ownRoute('POST /runs/{id}/wait', ({ params, signal }) => holdRun(deps, params.id, signal)),
+    ownRoute('POST /runs/{id}/start', async ({ params, signal }) => {
+      await control.startRun({ reference: params.id }, signal)
+    }),
+  ]
+}
+
+/** Keeps the run until the client leaves, also after the command's end: the client may still be reading its output. */
+async function* holdRun(deps: RunRouteDeps, taskId: string, signal: AbortSignal): AsyncGenerator<RunProgress> {
+  let status = await deps.control.followRun(RunStatus.create({ taskId }), signal)
+  try {
+    for (;;) {
+      const { state, message, exitCode } = status
+      yield { State: state as RunProgress['State'], Message: message, ...(exitCode !== undefined && { ExitCode: exitCode }) }
+      status = await awaitChange(deps, status, signal)
+    }
+  } finally {
+    // After a failure, the leader notices that nobody follows the run.
+    await deps.control.removeRun({ reference: taskId }).catch(() => undefined)
+  }
+}
+
+/** A command outlives the election of a leader. */
+async function awaitChange({ control, clock }: RunRouteDeps, known: RunStatus, signal: AbortSignal): Promise<RunStatus> {
+  try {
+    return await control.followRun(known, signal)
+  } catch (error) {
+    if (!hasClass(error, 'unavailable', 'deadline-exceeded')) throw error
+    await sleep(clock, RETRY_MS, signal)
+    return known
+  }
+}
+
+export function forwardRoute(engine: Pick<ContainerEngine, 'dial'>): ApiRoute {
+  return ownRoute('POST /containers/{id}/forward', ({ params, query }) => engine.dial(params.id, query.port))
+}

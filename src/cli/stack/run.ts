@@ -1,0 +1,129 @@
+/** The command `essaim stack run`, which is `docker compose run --rm` on a cluster. */
+import type { Duplex } from 'node:stream'
+import type { RunProgress, StackRunRequest } from '../../shared/api-types/routes/runs.ts'
+import { EssaimError, failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
+import { envEntry } from '../../shared/syntax/entries.ts'
+import { splitWords } from '../../shared/syntax/words.ts'
+import type { Cli, CommandSpec } from '../command.ts'
+import { parseDetachKeys } from '../container/detach-keys.ts'
+import { startStatusOf } from '../container/run.ts'
+import { copyStreams, followWindowSize } from '../container/terminal.ts'
+import { Flags } from '../parse/given-flags.ts'
+import { checkName } from './options.ts'
+
+/** Docker's default begins with Ctrl-P, which shells need for their history. These keys end the command. */
+const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
+/** The cluster reports the end of a command this soon after its output has ended, also if it elects a leader meanwhile. */
+const END_LIMIT_MS = 30_000
+
+export const stackRunCommand: CommandSpec = {
+  name: 'run',
+  arguments: '<stack> <service> [command...]',
+  usage: 'STACK SERVICE [COMMAND] [ARG...]',
+  help: 'Run a one-off command with the settings of a service (Essaim only)',
+  passThrough: true,
+  options: [
+    { flags: '--entrypoint <string>', help: 'Override the entrypoint' },
+    { flags: '-e, --env <list>', list: true, help: 'Set environment variables' },
+    { flags: '-T, --no-tty', help: 'Use pipes, also at a terminal' },
+    { flags: '--rm', hidden: true, help: 'Has no effect: the container is always removed' },
+    { flags: '-u, --user <string>', help: 'User name or UID (<name|uid>[:<group|gid>])' },
+    { flags: '-w, --workdir <string>', help: 'Working directory inside the container' },
+  ],
+  async run(cli, [name = '', Service = '', ...words], options) {
+    checkName(name)
+    const Tty = options['tty'] !== false && [cli.stdin, cli.stdout].every(({ isTTY }) => isTTY)
+    const Cmd = words[0] === '--' ? words.slice(1) : words
+    const body = { ...toOverrides(new Flags(options), cli.env), Service, Cmd, Tty }
+    const { ID } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
+    return await new RunSession(cli, ID, Tty).follow()
+  },
+}
+
+function toOverrides(flags: Flags, env: NodeJS.ProcessEnv): Omit<StackRunRequest, 'Service'> {
+  const entrypoint = flags.text('entrypoint')
+  return {
+    Entrypoint: entrypoint === '' ? [''] : splitWords(entrypoint ?? '', '--entrypoint'),
+    Env: (flags.list('env') ?? []).flatMap((entry) => envEntry(entry, env)),
+    User: flags.text('user') ?? '',
+    WorkingDir: flags.text('workdir') ?? '',
+  }
+}
+
+const toRunError = (reason: string): Error =>
+  failedPrecondition('run', `the command did not finish: ${toPlainText(reason)}`, { facts: { exitStatus: startStatusOf(reason) } })
+
+/** Connects the terminal to a run. The cluster removes the run when this ends. */
+class RunSession {
+  readonly #cli: Cli
+  readonly #id: string
+  readonly #tty: boolean
+  readonly #left = new AbortController()
+  readonly #signal: AbortSignal
+  readonly #notices = new Set([''])
+  /** Resolves when the container's output has ended. Undefined until the client has attached. */
+  #copying: Promise<void> | undefined
+  #isOutputComplete = false
+  #stopResizing: (() => void) | undefined
+
+  constructor(cli: Cli, id: string, tty: boolean) {
+    this.#cli = cli
+    this.#id = id
+    this.#tty = tty
+    this.#signal = AbortSignal.any([cli.signal, this.#left.signal])
+  }
+
+  /** Returns the command's exit status. @throws failed-precondition `run` if it has none */
+  async follow(): Promise<number> {
+    try {
+      const request = { params: { id: this.#id }, signal: this.#signal }
+      for await (const progress of this.#cli.client().lines('POST /runs/{id}/wait', request)) {
+        if (progress.error !== undefined) throw toRunError(progress.error)
+        if (progress.State === 'ended') return await this.#finish(progress)
+        await this.#advance(progress)
+      }
+      throw toRunError('the connection to the cluster has ended')
+    } catch (error) {
+      if (this.#cli.signal.aborted || error instanceof EssaimError) throw error
+      throw toRunError(this.#left.signal.aborted ? messageOf(this.#left.signal.reason) : `the connection to the cluster broke (${messageOf(error)})`)
+    } finally {
+      this.#stopResizing?.()
+      this.#left.abort()
+      await this.#copying
+    }
+  }
+
+  async #advance({ State, Message }: RunProgress): Promise<void> {
+    if (!this.#notices.has(Message)) this.#cli.stderr.write(`Waiting: ${toPlainText(Message)}\n`)
+    this.#notices.add(Message)
+    if (State === 'ready' && this.#copying === undefined) await this.#attachAndStart()
+    if (State === 'running' && this.#tty)
+      this.#stopResizing ??= followWindowSize(this.#cli, this.#cli.client(), `/containers/${this.#id}`)
+  }
+
+  /** In this order, no output is missed. */
+  async #attachAndStart(): Promise<void> {
+    const client = this.#cli.client()
+    const query = { stream: true, stdin: true, stdout: true, stderr: true, detachKeys: ESCAPE_KEYS }
+    const { socket } = await client.hijack(`/containers/${this.#id}/attach`, { query })
+    this.#signal.addEventListener('abort', () => socket.destroy(), { once: true })
+    this.#copying = this.#copy(socket).catch((error: unknown) => this.#left.abort(error))
+    await client.call('POST /runs/{id}/start', { params: { id: this.#id }, signal: this.#signal })
+  }
+
+  async #copy(socket: Duplex): Promise<void> {
+    const options = { tty: this.#tty, stdin: true, detachKeys: parseDetachKeys(ESCAPE_KEYS) }
+    if ((await copyStreams(this.#cli, socket, options)) === 'detached') throw new Error('you have left it')
+    this.#isOutputComplete = socket.readableEnded
+    // If only this connection has broken, a shell would wait for ever, without its terminal.
+    setTimeout(() => this.#left.abort(new Error('the connection to its node broke')), END_LIMIT_MS).unref()
+  }
+
+  async #finish({ ExitCode, Message }: RunProgress): Promise<number> {
+    if (ExitCode === undefined) throw toRunError(Message)
+    await this.#copying
+    if (!this.#isOutputComplete) throw toRunError('a part of its output was lost with the connection')
+    return ExitCode
+  }
+}

@@ -1,0 +1,123 @@
+/** The calls with which a client creates, follows, starts and removes a command. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
+import { ADMIN, inStack, judgeEntry, judgeOneOff, judgeSize, requireEntryRights, withConstraintOf, type Deployer } from '../../../shared/access/index.ts'
+import { endsWithin } from '../../../shared/base/clock.ts'
+import { notFound } from '../../../shared/base/errors.ts'
+import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import { actAs } from '../../control/as-user.ts'
+import { authorOf } from '../../control/authors.ts'
+import { validateServiceSpec } from '../../control/validate/service.ts'
+import type { CallContext } from '../../rpc/contract.ts'
+import type { OneOffTask } from '../../service-state.ts'
+import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { findOneOffTask, removeOneOffTask } from './loop.ts'
+import { prepareModels, type TaskModel } from './model.ts'
+import { describeRun, stackOfTask } from './status.ts'
+import { toCommandTask, toDependencyTask } from './tasks.ts'
+
+/** Below the time limit of a call. It is also how often the store records that a client was seen. */
+const FOLLOW_MS = 10_000
+
+interface RunParts {
+  readonly store: Store
+  readonly random: Random
+}
+
+export function runHandlers(parts: RunParts) {
+  const { store } = parts
+  return {
+    createRun: (request: CreateRunRequest, call: CallContext): Promise<RunStatus> =>
+      store.update((view) => ({ taskId: createRun(parts, view, request, call), state: 'waiting', message: '' })),
+
+    async followRun(known: RunStatus, call: CallContext): Promise<RunStatus> {
+      await store.update((view) => {
+        const task = requireAllowedRun(view, known.taskId, call)
+        const seenAtMs = store.clock.wallMs()
+        if (seenAtMs - task.oneOff.seenAtMs >= FOLLOW_MS) view.update('task', { ...task, oneOff: { ...task.oneOff, seenAtMs } })
+      })
+      await untilChanged(store, known)
+      return store.view((view) => describeRun(view, requireRun(view, known.taskId, call), store.clock.wallMs()))
+    },
+
+    startRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
+      store.update((view) => {
+        const task = requireAllowedRun(view, reference, call)
+        if (task.desiredState === TaskState.READY) view.update('task', { ...task, desiredState: TaskState.COMPLETE })
+        return {}
+      }),
+
+    removeRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
+      store.update((view) => {
+        removeOneOffTask(view, requireRun(view, reference, call))
+        return {}
+      }),
+  }
+}
+
+/** Returns undefined for an admin. */
+function findCaller(view: WriteView, call: CallContext): Deployer | undefined {
+  const { user } = actAs(view, authorOf(call), [])
+  return user && { user, facts: view, images: [] }
+}
+
+/** Returns the id of the command's task. */
+function createRun({ store, random }: RunParts, view: WriteView, request: CreateRunRequest, call: CallContext): string {
+  const { stack } = request
+  const deployer = findCaller(view, call)
+  // This comes first, because other errors name the stack's services.
+  if (deployer) requireEntryRights(deployer, stack)
+  requireLevel(view.cluster()?.featureLevel ?? 0, RUNS_LEVEL, '"stack run" works')
+  const { model, dependencies } = prepareModels({ view, random, stack }, request.service)
+  const newIdentity = () => ({ id: newClusterObjectId(random), userId: authorOf(call), nowMs: store.clock.wallMs() })
+  const add = ({ spec }: TaskModel, wanted: Task): void => {
+    const asked = { ...spec, task: wanted.spec }
+    if (deployer) judgeSize(deployer, asked)
+    validateServiceSpec(asked)
+    const confined = deployer ? withConstraintOf(inStack(view, deployer.user, stack), asked) : asked
+    const task = { ...wanted, spec: confined.task }
+    if (deployer) judgeOneOff(deployer, task)
+    view.create('task', task)
+  }
+  const command = toCommandTask(view, model, request, newIdentity())
+  add(model, command)
+  for (const dependency of dependencies) add(dependency, toDependencyTask(view, dependency, newIdentity()))
+  return command.id
+}
+
+/** A deployer finds only its own commands. */
+function requireRun(view: ReadView, id: string, call: CallContext): OneOffTask {
+  const task = findOneOffTask(view, id)
+  if (task !== undefined && [ADMIN, task.oneOff.userId].includes(authorOf(call))) return task
+  throw notFound('no-such-run', `run ${id} not found`)
+}
+
+/** The user may have lost its rights since it created the command. */
+function requireAllowedRun(view: WriteView, id: string, call: CallContext): OneOffTask {
+  const task = requireRun(view, id, call)
+  const deployer = findCaller(view, call)
+  // Once it has started, a release may remove its old secrets. It would then no longer pass the whole check.
+  if (deployer && task.desiredState === TaskState.READY) judgeEntry(deployer, task)
+  else if (deployer) requireEntryRights(deployer, stackOfTask(task))
+  return task
+}
+
+/** Resolves when the run has another status, or after `FOLLOW_MS`. */
+async function untilChanged(store: Store, known: RunStatus): Promise<void> {
+  const changed = Promise.withResolvers<undefined>()
+  const check = (view: ReadView): void => {
+    const task = findOneOffTask(view, known.taskId)
+    const status = task && describeRun(view, task, store.clock.wallMs())
+    if (!isSameStatus(status, known)) changed.resolve(undefined)
+  }
+  const unsubscribe = store.onCommit(() => store.view(check))
+  store.view(check)
+  await endsWithin(store.clock, FOLLOW_MS, changed.promise).finally(unsubscribe)
+}
+
+const isSameStatus = (left: RunStatus | undefined, right: RunStatus): boolean =>
+  isDeepStrictEqual([left?.state, left?.message], [right.state, right.message])

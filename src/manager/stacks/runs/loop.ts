@@ -1,0 +1,78 @@
+/** Stops the one-off tasks that are in the way, and removes those that nobody needs any more. */
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import type { Clock } from '../../../shared/base/clock.ts'
+import type { Logger } from '../../../shared/base/logger.ts'
+import { RoundLoop, type Cleanup } from '../../round-loop.ts'
+import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
+import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { isDead } from '../../task-rules/task-life.ts'
+import { serviceNameOf } from '../../volumes/mounts.ts'
+import { removeUnused } from '../releases/ending.ts'
+import { findService, isCarriedOut, listReleases, stackOfSpec } from '../releases/records.ts'
+import { findEndReason, stackOfTask } from './status.ts'
+
+/** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
+const ABANDONED_AFTER_MS = 60_000
+const PERIOD_MS = 1_000
+
+export class RunLoop extends RoundLoop {
+  readonly #store: Store
+  /** No client could be seen while the cluster had no leader. */
+  #leadsSinceMs = 0
+
+  constructor(components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }) {
+    super(components, { name: 'runs' })
+    this.#store = components.store
+  }
+
+  protected follow(): readonly Cleanup[] {
+    this.#leadsSinceMs = this.#store.clock.wallMs()
+    const unsubscribe = this.#store.onCommit(({ changes }) => {
+      if (changes.some(({ kind, object }) => kind === 'task' && (object as Task).oneOff !== undefined)) this.wake()
+    })
+    return [unsubscribe]
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    const tasks = this.#store.view((view) => listOneOffTasks(view))
+    if (tasks.length > 0) this.wakeWithin(PERIOD_MS)
+    await Promise.all(tasks.map(({ id }) => this.#store.update((view) => this.#reconcile(view, id), signal)))
+  }
+
+  #reconcile(view: WriteView, id: string): void {
+    const task = findOneOffTask(view, id)
+    if (task === undefined) return
+    const { oneOff } = task
+    const nowMs = this.#store.clock.wallMs()
+    const isAbandoned = nowMs - Math.max(oneOff.seenAtMs, this.#leadsSinceMs) > ABANDONED_AFTER_MS
+    if (oneOff.isDependency ? !isNeeded(view, task) : isAbandoned) {
+      removeOneOffTask(view, task)
+      return
+    }
+    const endReason = oneOff.endReason === '' && !isDead(task) ? findEndReason(view, task, nowMs) : undefined
+    if (endReason) view.update('task', { ...task, desiredState: TaskState.SHUTDOWN, oneOff: { ...oneOff, endReason } })
+  }
+}
+
+/** A dependency yields to the real service, when a release creates that. */
+function isNeeded(view: ReadView, dependency: Task): boolean {
+  const stack = stackOfTask(dependency)
+  if (findService(view, stack, serviceNameOf(dependency)) !== undefined) return false
+  return listOneOffTasks(view, stack).some(({ oneOff }) => !oneOff.isDependency)
+}
+
+/** Returns undefined also for a task that is being removed. */
+export function findOneOffTask(view: ReadView, id: string): OneOffTask | undefined {
+  const task = view.get('task', id)
+  return task?.oneOff && task.desiredState < TaskState.REMOVE ? { ...task, oneOff: task.oneOff } : undefined
+}
+
+/** Lets the node stop the task, and the reaper remove it. The networks of a failed release go with their last task. */
+export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
+  view.update('task', { ...task, desiredState: TaskState.REMOVE })
+  const stack = stackOfTask(task)
+  if (!task.oneOff.fromRelease || listReleases(view, stack).some(isCarriedOut)) return
+  const ids = task.spec?.networks.map(({ target }) => target) ?? []
+  const own = ids.filter((id) => stackOfSpec(view.get('network', id)?.spec) === stack)
+  removeUnused(view, stack, own.map((id) => ({ kind: 'network', id })))
+}

@@ -1,0 +1,85 @@
+/** Finds the spec from which a one-off task is made: that of a service, or of a release that has failed to create it. */
+import { ReleaseState, type ReleaseContent, type ReleaseService, type Service, type ServiceSpec, type TaskSpec } from '../../../../proto/gen/objects.ts'
+import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { isPlaceholder } from '../../../shared/base/built-images.ts'
+import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import type { Random } from '../../../shared/base/random.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
+import { checkReferences } from '../../control/dependencies.ts'
+import { addNetwork } from '../../control/networks.ts'
+import { isJobMode, listOneOffTasks } from '../../service-state.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
+import { contentOf, findService, listReleases, listServices, stackOfSpec } from '../releases/records.ts'
+
+export interface TaskModel {
+  readonly spec: ServiceSpec & { readonly task: TaskSpec }
+  /** Undefined if the spec is that of a failed release. */
+  readonly service: Service | undefined
+}
+
+export interface ModelContext {
+  readonly view: WriteView
+  readonly random: Random
+  readonly stack: string
+}
+
+/**
+ * Returns the model of a command, and those of the missing services that must start with it. Creates the networks that
+ * have gone with a failed release.
+ *
+ * @throws not-found `service-not-found`; failed-precondition `cannot-run`
+ */
+export function prepareModels(context: ModelContext, reference: string): { readonly model: TaskModel; readonly dependencies: readonly TaskModel[] } {
+  const { view, stack } = context
+  const names = [`${stack}_${reference}`, reference]
+  const [service] = names.flatMap((name) => findService(view, stack, name) ?? [])
+  if (service?.spec?.task) return { model: { spec: { ...service.spec, task: service.spec.task }, service }, dependencies: [] }
+
+  const [newest] = listReleases(view, stack)
+  const content = newest?.state === ReleaseState.FAILED ? contentOf(view, newest) : undefined
+  const entry = content?.services.find(({ name }) => names.includes(name))
+  if (content === undefined || entry === undefined) throw explainUnknown(context, reference, content)
+  return {
+    model: toModel(context, content, entry),
+    dependencies: listMissingDependencies(view, stack, content, entry).map((each) => toModel(context, content, each)),
+  }
+}
+
+function explainUnknown({ view, stack }: ModelContext, reference: string, failed: ReleaseContent | undefined): Error {
+  const names = failed?.services.map(({ name }) => name) ?? listServices(view, stack).map(nameOf)
+  const known = names.map((name) => name.replace(`${stack}_`, '')).sort()
+  const advice = known.length > 0 ? `it has ${known.join(', ')}` : '"essaim stack ls" lists the stacks'
+  return notFound('service-not-found', `stack ${stack} has no service ${reference}; ${advice}`)
+}
+
+/** A service may need a database without saying so. Jobs are left out: the command probably examines their failure. */
+function listMissingDependencies(view: ReadView, stack: string, { services }: ReleaseContent, entry: ReleaseService): readonly ReleaseService[] {
+  const needed = new Set([entry, ...services.filter(({ spec }) => findServiceDatabase(spec?.task) !== undefined)])
+  for (const { dependsOn } of needed)
+    for (const other of services) if (dependsOn.some(({ service }) => service === other.name)) needed.add(other)
+  const started = listOneOffTasks(view, stack).filter(({ oneOff }) => oneOff.isDependency)
+  const exists = (name: string): boolean =>
+    findService(view, stack, name) !== undefined || started.some((task) => task.serviceAnnotations?.name === name)
+  return [...needed].filter((each) => each !== entry && !isJobMode(each.spec) && !exists(each.name))
+}
+
+function toModel(context: ModelContext, content: ReleaseContent, { name, spec }: ReleaseService): TaskModel {
+  if (spec?.task === undefined || imagesIn(spec.task).some(isPlaceholder))
+    throw failedPrecondition('cannot-run', `${name} has no image, because its release has failed before building one`)
+  checkReferences(context.view, spec.task)
+  const networks = spec.task.networks.map((config) => ({ ...config, target: provideNetwork(context, content, config.target) }))
+  return { spec: { ...spec, task: { ...spec.task, networks } }, service: undefined }
+}
+
+/** Returns the id that a network of the release has now. */
+function provideNetwork({ view, random, stack }: ModelContext, content: ReleaseContent, earlierId: string): string {
+  if (view.get('network', earlierId) !== undefined) return earlierId
+  const spec = content.networks[earlierId]
+  if (stackOfSpec(spec) !== stack) throw failedPrecondition('cannot-run', `the network ${nameOf({ spec })} was removed`)
+  const existing = view.byName('network', nameOf({ spec })).find((network) => stackOfSpec(network.spec) === stack)
+  if (existing !== undefined) return existing.id
+  const id = newClusterObjectId(random)
+  addNetwork(view, id, spec)
+  return id
+}

@@ -1,0 +1,89 @@
+/** Tells how far a one-off task is, and why it must end. Pure. */
+import { TaskState, type Task, type Volume } from '../../../../proto/gen/objects.ts'
+import type { RunStatus } from '../../../../proto/gen/runs.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import type { RunProgress } from '../../../shared/api-types/routes/runs.ts'
+import { findTaskCause } from '../../../shared/causes/tasks.ts'
+import { isHeldBack } from '../../../shared/service-spec/databases.ts'
+import { parsePolicies } from '../../automation/policy.ts'
+import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
+import { hostnameOf, standingOf } from '../../volumes/index.ts'
+import { serviceNameOf } from '../../volumes/mounts.ts'
+import { findService, listReleases, listServices, stackOfSpec } from '../releases/records.ts'
+
+/** A task that has found no node in this time ends, with the scheduler's reason. */
+const PLACEMENT_LIMIT_MS = 30_000
+/** After this time, a command starts without the services that it has waited for. */
+const DEPENDENCY_LIMIT_MS = 60_000
+
+export const stackOfTask = ({ serviceAnnotations }: Task): string => stackOfSpec({ annotations: serviceAnnotations })
+
+export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): RunStatus {
+  const toStatus = (state: RunProgress['State'], message = ''): RunStatus => ({ taskId: task.id, state, message })
+  if (task.oneOff.endReason !== '') return toStatus('ended', task.oneOff.endReason)
+  if (stateOf(task) === TaskState.COMPLETE) return { ...toStatus('ended'), exitCode: 0 }
+  if (isDead(task)) {
+    const cause = findTaskCause(task.status)
+    if (cause?.code === 'exited') return { ...toStatus('ended'), exitCode: cause.exitCode }
+    return toStatus('ended', task.status?.error || 'its node has stopped it')
+  }
+  if (stateOf(task) === TaskState.RUNNING) return toStatus('running')
+  if (task.desiredState > TaskState.READY) return toStatus('starting')
+  if (stateOf(task) < TaskState.READY) return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
+  const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, stackOfTask(task)) : []
+  return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
+}
+
+/** Returns the services that start because of a command: the missing ones, and those of a sleeping preview. */
+function listStarting(view: ReadView, stack: string): readonly string[] {
+  const hasStarted = (task: Task): boolean => task.desiredState < TaskState.REMOVE && stateOf(task) >= TaskState.RUNNING
+  const missing = listOneOffTasks(view, stack).filter((task) => task.oneOff.isDependency && !hasStarted(task))
+  const sleeping = listServices(view, stack)
+    .filter(({ spec }) => parsePolicies(spec).scale?.withStack)
+    .filter(({ id }) => ![...view.tasks({ serviceId: id })].some(hasStarted))
+  return [...missing.map(serviceNameOf), ...sleeping.map(nameOf)].sort()
+}
+
+/** Returns why the cluster must stop the task now, or undefined. */
+export function findEndReason(view: ReadView, task: OneOffTask, nowMs: number): string | undefined {
+  const isUnplaceable = isStuck(task) && nowMs - createdAtMs(task) > PLACEMENT_LIMIT_MS
+  if (isUnplaceable || isHeldBack(task.status)) return task.status?.error
+  return findRemoval(view, task) ?? (task.nodeId === '' ? undefined : findEviction(view, task))
+}
+
+function findRemoval(view: ReadView, task: OneOffTask): string | undefined {
+  const stack = stackOfTask(task)
+  const name = serviceNameOf(task)
+  if (task.oneOff.fromRelease && listReleases(view, stack).length === 0) return `stack ${stack} was removed`
+  if (!task.oneOff.fromRelease && findService(view, stack, name) === undefined) return `service ${name} was removed`
+  const lacksNetwork = task.spec?.networks.some(({ target }) => view.get('network', target) === undefined)
+  return lacksNetwork ? `a network of ${name} was removed` : undefined
+}
+
+function findEviction(view: ReadView, task: Task): string | undefined {
+  const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
+  // Its container could not be created before the data has arrived.
+  const isEarly = volumes.some(({ nodeId }) => nodeId !== task.nodeId)
+  if (isEarly || standingOf(view, task) === 'evicted') return describeOperation(volumes)
+  const node = view.get('node', task.nodeId)
+  if (isLost(node)) return `node ${hostnameOf(view, task.nodeId)} is down`
+  return isDrained(node) ? `node ${hostnameOf(view, task.nodeId)} is being drained` : undefined
+}
+
+function describeOperation(volumes: readonly Volume[]): string {
+  const volume = volumes.find(({ operation }) => operation !== undefined)
+  if (volume === undefined) return 'its volumes are no longer on its node'
+  switch (volume.operation?.kind?.$case) {
+    case 'move':
+      return `volume ${volume.name} is moving to another node`
+    case 'takeover':
+      return `volume ${volume.name} is failing over to another node`
+    case 'restore':
+    case 'point':
+      return `volume ${volume.name} is being restored`
+    default:
+      return `the data of volume ${volume.name} is being replaced`
+  }
+}

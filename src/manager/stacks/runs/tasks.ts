@@ -1,0 +1,106 @@
+/** Turns the spec of a service into a one-off task. Pure. */
+import { ContainerSpec, MountType, Task, TaskState, type TaskSpec } from '../../../../proto/gen/objects.ts'
+import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { conflict } from '../../../shared/base/errors.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { isWanted, mayRun, newestFirst } from '../../task-rules/task-life.ts'
+import { GLOBAL_SLOT, trackedMounts } from '../../volumes/mounts.ts'
+import { listGuarded } from '../../volumes/warnings.ts'
+import type { TaskModel } from './model.ts'
+
+/** A command that ignores its signal must not hold up a restore for the whole grace period of its service. */
+const MAX_GRACE_NS = 10e9
+
+export interface NewOneOff {
+  readonly id: string
+  readonly userId: string
+  readonly nowMs: number
+}
+
+/** Returns the task of a command. It waits in the state READY for its client. @throws conflict `database-in-use` */
+export function toCommandTask(view: ReadView, model: TaskModel, request: CreateRunRequest, identity: NewOneOff): Task {
+  const { task } = model.spec
+  const container = withCommand(containerOf(model.spec) ?? ContainerSpec.create(), request)
+  const reservations = task.resources?.reservations
+  const spec: TaskSpec = {
+    ...task,
+    runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
+    networks: task.networks.map((config) => ({ ...config, aliases: [], addresses: [] })),
+    // A console is needed most when the node of the data is full.
+    resources: task.resources && { ...task.resources, reservations: reservations && { ...reservations, nanoCpus: 0, memoryBytes: 0 } },
+  }
+  return { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
+}
+
+/** Returns a task that answers to the names of a missing service. */
+export function toDependencyTask(view: ReadView, model: TaskModel, identity: NewOneOff): Task {
+  const { task } = model.spec
+  const networks = task.networks.map((config) => ({ ...config, aliases: [...config.aliases, nameOf(model)] }))
+  return { ...toOneOff(view, model, identity, true), spec: { ...task, networks }, desiredState: TaskState.RUNNING }
+}
+
+function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOneOff, isDependency: boolean): Task {
+  return Task.fromPartial({
+    id,
+    ...findPlace(view, model),
+    annotations: { name: `${nameOf(model)}.run.${id}` },
+    serviceAnnotations: model.spec.annotations,
+    status: { state: TaskState.NEW, message: 'created', timestampMs: nowMs },
+    // Viewers read logs, and the output may be a dump of the database.
+    logDriver: { name: 'none' },
+    sharesDatabase: false,
+    oneOff: { userId, seenAtMs: nowMs, fromRelease: model.service === undefined, isDependency },
+  })
+}
+
+/** A one-off task gets the data of the service's first slot. The scheduler finds its volumes, but not its host folders. */
+function findPlace(view: ReadView, { spec, service }: TaskModel): Pick<Task, 'slot' | 'nodeId'> {
+  const placed = service ? [...view.tasks({ serviceId: service.id })].filter(({ nodeId }) => nodeId !== '') : []
+  const [first] = placed.sort((a, b) => a.slot - b.slot || Number(isWanted(b)) - Number(isWanted(a)) || newestFirst(a, b))
+  if (first?.slot === GLOBAL_SLOT) return { slot: GLOBAL_SLOT, nodeId: first.nodeId }
+  const slot = first?.slot ?? 1
+  const hasHostFolder = containerOf(spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
+  if (!hasHostFolder || trackedMounts(spec.task).length > 0) return { slot, nodeId: '' }
+  return { slot, nodeId: (first ?? service?.data?.places[0])?.nodeId ?? '' }
+}
+
+function withCommand(container: ContainerSpec, request: CreateRunRequest): ContainerSpec {
+  const { command, entrypoint, env, user, workingDir, tty } = request
+  const toName = (entry: string): string => entry.replace(/=.*/s, '')
+  const overridden = new Set(env.map(toName))
+  return ContainerSpec.fromPartial({
+    ...container,
+    command: entrypoint.length > 0 ? entrypoint : container.command,
+    args: hasOwnCommand(request) ? command : container.args,
+    env: [...container.env.filter((entry) => !overridden.has(toName(entry))), ...env],
+    user: user || container.user,
+    dir: workingDir || container.dir,
+    tty,
+    openStdin: true,
+    // Other tasks can resolve a hostname.
+    hostname: '',
+    healthCheck: { test: ['NONE'] },
+    stopGracePeriodNs: Math.min(container.stopGracePeriodNs ?? MAX_GRACE_NS, MAX_GRACE_NS),
+  })
+}
+
+const hasOwnCommand = ({ command, entrypoint }: CreateRunRequest): boolean => command.length + entrypoint.length > 0
+
+/** The node refuses a second server at its start. But it cannot know what somebody will type into a shell. */
+function protectDatabase(view: ReadView, { spec, service }: TaskModel, container: ContainerSpec, request: CreateRunRequest): ContainerSpec {
+  if (service === undefined) return container
+  const guarded = listGuarded(view, service).map(({ source }) => source)
+  const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => isWanted(task) || mayRun(task))
+  if (guarded.length === 0 || !hasServer) return container
+
+  const named = findServiceDatabase({ ...spec.task, runtime: { $case: 'container', value: container } })
+  if (!hasOwnCommand(request) || (named !== undefined && container.command.length === 0)) {
+    const advice = `name another command, or first stop the service with "essaim service scale ${nameOf(service)}=0"`
+    throw conflict('database-in-use', `a second server would damage the database in ${guarded.join(', ')}; ${advice}`)
+  }
+  const mounts = container.mounts.map((mount) => (guarded.includes(mount.source) ? { ...mount, readOnly: true } : mount))
+  return { ...container, mounts }
+}

@@ -1,0 +1,39 @@
+/** One-off commands in the services of a stack, and connections to the ports of tasks. */
+import * as z from 'zod/mini'
+import { between, FLAG, INTEGER, TEXT, TEXTS, type Infer, type RouteTable } from './declaration.ts'
+
+/** A field that is missing or empty keeps the value of the service. */
+export const StackRunRequest = z.strictObject({
+  /** With or without the stack's prefix. */
+  Service: TEXT,
+  Cmd: z.optional(TEXTS),
+  /** `[""]` turns the image's entrypoint off. */
+  Entrypoint: z.optional(TEXTS),
+  /** Further variables, as `NAME=value`. */
+  Env: z.optional(TEXTS),
+  User: z.optional(TEXT),
+  WorkingDir: z.optional(TEXT),
+  Tty: z.optional(FLAG),
+})
+export type StackRunRequest = Infer<typeof StackRunRequest>
+
+export const RunProgress = z.object({
+  /** At `ready`, call `POST /containers/{id}/attach` with the run's id, and then start it. */
+  State: z.enum(['waiting', 'ready', 'starting', 'running', 'ended']),
+  /** What it waits for, or why it has ended without an exit code. */
+  Message: TEXT,
+  /** Only if the command has ended by itself. */
+  ExitCode: z.optional(INTEGER),
+})
+export type RunProgress = Infer<typeof RunProgress>
+
+export const RUN_ROUTES = {
+  /** Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it. */
+  'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: z.object({ ID: TEXT }) },
+  /** Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run. */
+  'POST /runs/{id}/wait': { role: 'deployer', long: true, lines: RunProgress },
+  /** Starts the command of a run. */
+  'POST /runs/{id}/start': { role: 'deployer', status: 204 },
+  /** Turns this connection into one to a TCP port of a container. Send `Connection: Upgrade` and `Upgrade: tcp`. */
+  'POST /containers/{id}/forward': { role: 'deployer', long: true, query: z.object({ port: between(1, 65_535) }), status: 101 },
+} satisfies RouteTable

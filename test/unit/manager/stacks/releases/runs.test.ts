@@ -1,0 +1,119 @@
+/** The life of one-off tasks, and who may have one. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
+import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
+import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
+import { ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
+
+const REFUSED = { code: 'not-granted' }
+
+async function startShop(services: StackSketch['services'] = { web: {} }): Promise<ReleaseScene> {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services, secrets: { key: 'sesame' } })
+  await scene.write((view) => {
+    const grants = { Stacks: { values: ['shop'] }, Networks: { values: ['host'] } }
+    for (const id of ['ana', 'ben'])
+      view.create('user', StoredUser.fromPartial({ id, spec: { annotations: { name: id }, role: 'deployer', grants, tasks: 3 } }))
+    view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ enabled: true }) })
+  })
+  return scene
+}
+
+function actAs(scene: ReleaseScene, userId: string): void {
+  scene.caller = { kind: 'user', userId, images: [] }
+}
+
+async function run(scene: ReleaseScene, service = 'web', stack = 'shop'): Promise<string> {
+  const request = CreateRunRequest.create({ stack, service, command: ['sh'], env: ['PASSWORD=private'] })
+  const { taskId } = await scene.ask<RunStatus>(ControlService.createRun, request)
+  await scene.run(2_000)
+  return taskId
+}
+
+const follow = (scene: ReleaseScene, taskId: string) => scene.ask<RunStatus>(ControlService.followRun, RunStatus.create({ taskId }))
+const enter = (scene: ReleaseScene, reference: string) => scene.ask(ControlService.findContainer, { reference, enters: true })
+
+test('a run has no alias and no port, lasts while its client is seen, and outlives the leader', async () => {
+  const scene = await startShop({ web: { port: 8080 } })
+  const id = await run(scene)
+  const task = scene.view.get('task', id)!
+  assert.deepEqual([task.endpoint, task.networks.map(({ aliases }) => aliases)], [undefined, [[]]])
+  const leader = scene.cluster.leader()!
+  leader.crash(true)
+  await scene.run(90_000)
+  await scene.cluster.restartManager(leader)
+  for (let round = 0; round < 3; round += 1) {
+    await scene.run(30_000)
+    assert.equal((await follow(scene, id)).state, 'ready')
+  }
+  await scene.run(70_000)
+  assert.equal(scene.view.get('task', id), undefined)
+})
+
+test('a run ends with its node or its service, and does not hold up the removal of the network', async () => {
+  const scene = await startShop()
+  const lost = await run(scene)
+  scene.cluster.workers.find(({ nodeId }) => nodeId === scene.view.get('task', lost)?.nodeId)!.crash(true)
+  await scene.run(40_000)
+  assert.match((await follow(scene, lost)).message, /is down/)
+  const id = await run(scene)
+  await scene.remove('shop_web')
+  await scene.ask(ControlService.removeNetwork, { reference: 'shop_default', force: false })
+  await scene.run(2_000)
+  assert.equal((await follow(scene, id)).message, 'service shop_web was removed')
+})
+
+test('the database of a failed first release runs for a command, until a release brings the real one', async () => {
+  const db = { image: 'postgres:16' }
+  const scene = await startShop({ db, web: { exits: 1, secret: 'key' } })
+  assert.deepEqual(scene.names('service'), [])
+  await run(scene)
+  const id = await run(scene)
+  assert.deepEqual(scene.listRunning(), ['shop_db postgres:16'])
+  assert.equal((await scene.deploy({ services: { db, web: {} } })).State, 'complete')
+  assert.deepEqual(scene.listRunning(), ['shop_db postgres:16', 'shop_web app:1'])
+  assert.equal((await follow(scene, id)).state, 'ready')
+})
+
+test("a deployer's runs count against its limits, and are closed to its colleagues", async () => {
+  const scene = await startShop()
+  actAs(scene, 'ana')
+  const id = await run(scene)
+  await enter(scene, id)
+  await run(scene)
+  await assert.rejects(run(scene), /exceed its limit of tasks/)
+  await assert.rejects(scene.plan({ services: { web: { replicas: 2 } } }), /exceed its limit of tasks/)
+  actAs(scene, 'ben')
+  await assert.rejects(enter(scene, id), REFUSED)
+  await assert.rejects(follow(scene, id), { code: 'no-such-run' })
+  assert.doesNotMatch(JSON.stringify(await scene.ask(ControlService.getTask, { reference: id })), /private/)
+})
+
+test("a deployer runs nothing in another stack, with an admin's rights, or on a host's network", async () => {
+  const scene = await startShop({ agent: { folder: '/etc' }, web: {} })
+  const networks = [{ target: 'host', aliases: [], addresses: [], driverOptions: {} }]
+  await scene.update('shop_web', (spec) => ({ ...spec, task: { ...spec.task!, networks } }))
+  actAs(scene, 'ana')
+  await assert.rejects(run(scene, 'web', 'bank'), REFUSED)
+  await assert.rejects(run(scene, 'agent'), /mount the host folder/)
+  await assert.rejects(run(scene), /on a host's network/)
+})
+
+test('a deployer enters the previews of its stack, unless they have data that it may not read', async () => {
+  const scene = await startShop()
+  await scene.deploy({ name: 'shop-fix', services: { web: {}, agent: { folder: '/etc' } } })
+  actAs(scene, 'ana')
+  await assert.rejects(run(scene, 'web', 'shop-fix'), REFUSED)
+  await scene.write((view) => view.create('user', StoredUser.fromPartial({ id: 'stack:shop', previews: { 'shop-fix': 'shop' } })))
+  await enter(scene, await run(scene, 'web', 'shop-fix'))
+  await enter(scene, 'shop-fix_web')
+  await assert.rejects(enter(scene, 'shop-fix_agent'), /mount the host folder/)
+
+  const { nodeId } = scene.cluster.workers[0]!
+  const copy = { id: 'copy', name: 'shop-fix_db', nodeId, labels: { [STACK_LABEL]: 'shop-fix' }, copiedFrom: 'bank' }
+  await scene.write((view) => view.create('volume', Volume.fromPartial(copy)))
+  await assert.rejects(enter(scene, 'shop-fix_web'), /has the data of bank/)
+  await assert.rejects(run(scene, 'web', 'shop-fix'), /has the data of bank/)
+})
