@@ -81,7 +81,7 @@ fi
 [ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
 # dockerd 26.1 judges builds, and is the peer of `npm run bench`.
 [ "${1:-}" = vagrant ] || from_debian_13 usr dockerd-26/usr docker.io containerd
-# Tests have no network, so their images of real applications are built here. A recipe with `long=true` is only for test/long.
+# Tests have no network, so their images of real applications are built here. A recipe with `long=true` is only for test/long and test/apps.
 [ "${1:-long}" != long ] || for recipe in "$(dirname "$0")"/../test/apps/images/*/recipe.sh; do
   [ -n "${1:-}" ] || ! grep -qx long=true "$recipe" || continue
   image=$(basename "$(dirname "$recipe")")

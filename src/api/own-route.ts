@@ -31,7 +31,9 @@ type Answer<Route> = Route extends { reply: infer Schema }
     ? AsyncIterable<Infer<Schema>>
     : Route extends { download: string }
       ? Promise<Download>
-      : Route extends { status: 101 } ? Promise<Duplex> : Promise<void>
+      : Route extends { status: 101 }
+        ? Promise<Duplex>
+        : Promise<void>
 
 /**
  * Returns a declared route with its handler. The route refuses a request that does not fit the declaration, with

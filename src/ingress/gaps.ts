@@ -12,7 +12,10 @@ export class PlannedGaps {
   #deadlinesMs: ReadonlyMap<string, number> = new Map()
 
   /** Call this with every assignment. A crash, a first start and scaling to zero begin no gap. */
-  follow({ services, endpoints, replacing }: Pick<HttpAssignment, 'services' | 'endpoints' | 'replacing'>, wallMs: number): void {
+  follow(
+    { services, endpoints, replacing }: Pick<HttpAssignment, 'services' | 'endpoints' | 'replacing'>,
+    wallMs: number,
+  ): void {
     const served = new Set<string>()
     const deadlinesMs = new Map<string, number>()
     for (const { id, suspended = false } of services.filter(({ hasGaps }) => hasGaps)) {

@@ -257,7 +257,12 @@ export class HttpProxy implements AssignedProxy {
       const endpoints = this.#endpointsOf(route)
       const toServer = ({ address, port }: HttpEndpoint): string => `${address}:${port ?? route.balancer?.port ?? 0}`
       const onOverlays = new Set(endpoints.filter(({ isOnOverlay }) => isOnOverlay).map(toServer))
-      return { route, servers: [...new Set(endpoints.map(toServer))], onOverlays, gapDeadlineMs: this.#gaps.deadlineMs(route) }
+      return {
+        route,
+        servers: [...new Set(endpoints.map(toServer))],
+        onOverlays,
+        gapDeadlineMs: this.#gaps.deadlineMs(route),
+      }
     })
     const settings = settingsOf(this.#assignment.services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }

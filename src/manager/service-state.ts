@@ -4,7 +4,10 @@ import {
   type ContainerSpec,
   type Service,
   type ServiceMode,
-  type ServiceSpec, TaskState, type Task } from '../../proto/gen/objects.ts'
+  type ServiceSpec,
+  TaskState,
+  type Task,
+} from '../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 

@@ -10,14 +10,20 @@ import { connectSocket } from './linux/sockets.ts'
 const PAUSES_MS = [0, 1, 10, 100, 1_000, 2_000]
 
 /** Returns undefined if no address of the sandbox accepts the connection. */
-export async function dialSandbox(kernel: Kernel, clock: Clock, sandbox: SandboxState, port: number): Promise<Socket | undefined> {
+export async function dialSandbox(
+  kernel: Kernel,
+  clock: Clock,
+  sandbox: SandboxState,
+  port: number,
+): Promise<Socket | undefined> {
   const own = sandbox.endpoints.map(({ address }) => address).filter((address) => address !== '')
   // Many servers trust their loopback. Every program on the user's machine would then get in without a password.
   for (const address of [...own, '127.0.0.1', '::1']) {
     // The kernel may have no IPv6, or the container may have ended.
     const [fd] = await kernel.run([{ do: 'socket.create', ns: sandbox.netnsPath, address }]).catch(() => [])
     if (typeof fd !== 'number') continue
-    if (await connects(clock, fd, address, port)) return new Socket({ fd, readable: true, writable: true, allowHalfOpen: true }).setNoDelay()
+    if (await connects(clock, fd, address, port))
+      return new Socket({ fd, readable: true, writable: true, allowHalfOpen: true }).setNoDelay()
     libc.close(fd)
   }
   return undefined

@@ -94,7 +94,10 @@ test('a forwarded port reaches the task, also on its loopback', async () => {
   )
   assert.match(output, /^Forwarding .*\nLISTEN .* 127\.0\.0\.1:8081 .*$/)
   // The node itself listens on this port.
-  await assert.rejects(users.run('dev', 'essaim port-forward shop_web 2378'), /nothing accepts connections on port 2378/)
+  await assert.rejects(
+    users.run('dev', 'essaim port-forward shop_web 2378'),
+    /nothing accepts connections on port 2378/,
+  )
   const audit = await users.run('local', 'essaim audit')
   assert.match(audit, /dev .*stack run +shop .*web cat/)
   assert.match(audit, /dev .*container forward +shop_web\.1.*port 81/)

@@ -34,6 +34,8 @@ net.createServer({ allowHalfOpen: true }, (near) => {
 export class TestUsers implements Disposable {
   /** The current folder of scripts. */
   readonly folder = mkdtempSync(join(tmpdir(), 'users-'))
+  /** The time limit of each script. */
+  timeoutMs = 120_000
   readonly #cluster: TestCluster
   readonly #admin: TestHost
   readonly #ports = new Map<string, Promise<number>>()
@@ -50,7 +52,7 @@ export class TestUsers implements Disposable {
     const endpoint = user === 'local' ? `DOCKER_HOST=unix://${this.#admin.socket}` : `DOCKER_CONTEXT=${user}`
     const whole = `cd ${this.folder}\nunset DOCKER_HOST\nexport ${endpoint}\n${script}`
     const [file, ...args] = this.#cluster.network.enterOutside(['sh', '-ec', whole])
-    return runCommand(file, args, { env: { PATH, DOCKER_CONFIG: this.folder } })
+    return runCommand(file, args, { env: { PATH, DOCKER_CONFIG: this.folder }, timeoutMs: this.timeoutMs })
   }
 
   async run(user: string, script: string): Promise<string> {

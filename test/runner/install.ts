@@ -19,7 +19,7 @@ export function maybeInstall(jobs: readonly Job[]): void {
   // Only the files of `npm test` declare all their needs. The others get every package and image.
   const quick = readList('quick')
   const slow = jobs.flatMap((job) => (job.kind === 'isolated' && !quick.includes(job.file) ? [job.file] : []))
-  if (slow.some((file) => file.startsWith('test/long/'))) install('long')
+  if (slow.some((file) => /^test\/(long|apps)\//.test(file))) install('long')
   else if (slow.length > 0) install()
   const missing = [...new Set(jobs.flatMap(findNeeds))].filter((need) => probeProgram(need) !== undefined)
   if (missing.length > 0) install('only', ...missing)

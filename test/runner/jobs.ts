@@ -8,7 +8,7 @@ import type { TestReport } from './reporter.ts'
 
 const TEST_LIMIT_MS = 10 * 60_000
 /** One test in these folders repeats a fault or a comparison many times. */
-const LONG_FOLDERS = /^test\/(long|traefik)\//
+const LONG_FOLDERS = /^test\/(long|apps|traefik)\//
 const LONG_TEST_LIMIT_MS = 60 * 60_000
 /** A process that needs the limit of a test this many times probably hangs outside of its tests. */
 const LIMITS_PER_PROCESS = 3

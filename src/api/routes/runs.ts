@@ -44,7 +44,11 @@ async function* holdRun(deps: RunRouteDeps, taskId: string, signal: AbortSignal)
   try {
     for (;;) {
       const { state, message, exitCode } = status
-      yield { State: state as RunProgress['State'], Message: message, ...(exitCode !== undefined && { ExitCode: exitCode }) }
+      yield {
+        State: state as RunProgress['State'],
+        Message: message,
+        ...(exitCode !== undefined && { ExitCode: exitCode }),
+      }
       status = await awaitChange(deps, status, signal)
     }
   } finally {
@@ -54,7 +58,11 @@ async function* holdRun(deps: RunRouteDeps, taskId: string, signal: AbortSignal)
 }
 
 /** A command outlives the election of a leader. */
-async function awaitChange({ control, clock }: RunRouteDeps, known: RunStatus, signal: AbortSignal): Promise<RunStatus> {
+async function awaitChange(
+  { control, clock }: RunRouteDeps,
+  known: RunStatus,
+  signal: AbortSignal,
+): Promise<RunStatus> {
   try {
     return await control.followRun(known, signal)
   } catch (error) {

@@ -4,7 +4,14 @@ import { createServer, type AddressInfo, type Server, type Socket } from 'node:n
 import { addAbortSignal, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { fillRoute } from '../../shared/api-types/route-names.ts'
-import { failedPrecondition, hasClass, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  hasClass,
+  invalidArgument,
+  messageOf,
+  notFound,
+  systemErrorCode,
+} from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 
@@ -31,7 +38,9 @@ const portForward: CommandSpec = {
     setMaxListeners(0, cli.signal)
     const server = createServer({ allowHalfOpen: true, noDelay: true }, (local) => void serve(cli, forwarding, local))
     const localPort = await listen(server, forwarding)
-    cli.stdout.write(`Forwarding ${LOOPBACK}:${localPort} to port ${forwarding.port} of ${target}. Press Ctrl-C to stop.\n`)
+    cli.stdout.write(
+      `Forwarding ${LOOPBACK}:${localPort} to port ${forwarding.port} of ${target}. Press Ctrl-C to stop.\n`,
+    )
     if (!cli.signal.aborted) await once(cli.signal, 'abort')
     server.close()
     return 0

@@ -52,7 +52,9 @@ function toOverrides(flags: Flags, env: NodeJS.ProcessEnv): Omit<StackRunRequest
 }
 
 const toRunError = (reason: string): Error =>
-  failedPrecondition('run', `the command did not finish: ${toPlainText(reason)}`, { facts: { exitStatus: startStatusOf(reason) } })
+  failedPrecondition('run', `the command did not finish: ${toPlainText(reason)}`, {
+    facts: { exitStatus: startStatusOf(reason) },
+  })
 
 /** Connects the terminal to a run. The cluster removes the run when this ends. */
 class RunSession {
@@ -86,7 +88,11 @@ class RunSession {
       throw toRunError('the connection to the cluster has ended')
     } catch (error) {
       if (this.#cli.signal.aborted || error instanceof EssaimError) throw error
-      throw toRunError(this.#left.signal.aborted ? messageOf(this.#left.signal.reason) : `the connection to the cluster broke (${messageOf(error)})`)
+      throw toRunError(
+        this.#left.signal.aborted
+          ? messageOf(this.#left.signal.reason)
+          : `the connection to the cluster broke (${messageOf(error)})`,
+      )
     } finally {
       this.#stopResizing?.()
       this.#left.abort()

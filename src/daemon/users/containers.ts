@@ -96,7 +96,8 @@ export class TaskContainers {
   }
 }
 
-const isOwn = (user: StoredUser, task: Task): boolean => mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && (task.oneOff?.userId ?? user.id) === user.id
+const isOwn = (user: StoredUser, task: Task): boolean =>
+  mayDeploy(user, ownerOf(task.serviceAnnotations?.labels)) && (task.oneOff?.userId ?? user.id) === user.id
 
 /** Returns what `docker logs` needs to know. The real answer has the environment and the command. */
 function describe(task: Task): object {

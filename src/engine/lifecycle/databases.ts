@@ -82,7 +82,9 @@ const mayKeepData = (container: Container): boolean =>
 
 function toParty({ facts: { name, task, config } }: Container): Parameters<typeof explainDatabaseInUse>[0] {
   const label = (key: string): string => config.Labels[`com.docker.swarm.${key}`] ?? ''
-  return task && task.serviceId !== '' ? { name: label('task.name').replace(/\.\w+$/, ''), service: label('service.name') } : { name }
+  return task && task.serviceId !== ''
+    ? { name: label('task.name').replace(/\.\w+$/, ''), service: label('service.name') }
+    : { name }
 }
 
 const writableMounts = ({ mounts }: Container): readonly MountRecord[] =>

@@ -25,9 +25,13 @@ export function createContainerNetworks({ context, get }: EngineParts): Containe
       if (!running) throw conflict('container-not-running', `container ${facts.name} is not running`)
       const sandbox = facts.hostConfig.NetworkMode === 'host' ? undefined : plane.sandbox(id)
       if (sandbox === undefined)
-        throw conflict('shared-network', `${facts.name} uses the network of its host or of another container, so its ports are not its own`)
+        throw conflict(
+          'shared-network',
+          `${facts.name} uses the network of its host or of another container, so its ports are not its own`,
+        )
       const socket = await plane.dial(sandbox, port)
-      if (socket === undefined) throw conflict('port-closed', `nothing accepts connections on port ${port} in ${facts.name}`)
+      if (socket === undefined)
+        throw conflict('port-closed', `nothing accepts connections on port ${port} in ${facts.name}`)
       return socket
     },
 

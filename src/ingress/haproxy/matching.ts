@@ -31,7 +31,8 @@ const HOST = 'req.fhdr(host),field(1,:),lower,rtrim(.)'
 export const ROUTED_HOST = 'var(txn.key),field(2,:)'
 
 export const scalesToZero = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
-export const waitsForTasks = (route: Route): boolean => scalesToZero(route) || route.targets.some(({ hasGaps }) => hasGaps)
+export const waitsForTasks = (route: Route): boolean =>
+  scalesToZero(route) || route.targets.some(({ hasGaps }) => hasGaps)
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 

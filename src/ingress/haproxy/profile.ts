@@ -105,7 +105,13 @@ const profiles = new WeakMap<Router, { readonly inputs: readonly unknown[]; read
 
 /** Returns the profile of a route. The result is cached, because every change needs it for all routes. */
 export function toProfile(route: Route): Profile {
-  const inputs = [route.balancer, scalesToZero(route), waitsForTasks(route), route.middlewares.length, ...route.middlewares]
+  const inputs = [
+    route.balancer,
+    scalesToZero(route),
+    waitsForTasks(route),
+    route.middlewares.length,
+    ...route.middlewares,
+  ]
   const known = profiles.get(route.router)
   if (known?.inputs.every((input, at) => input === inputs[at]) === true) return known.profile
   const profile = newProfile(route)

@@ -1,5 +1,13 @@
 /** Fills the volumes of a stack with copies of another stack's: `essaim stack deploy --data-from`. Pure. */
-import { MountType, Service, type Mount, type Node, type ServiceSpec, type Volume, type ReleaseStep } from '../../../proto/gen/objects.ts'
+import {
+  MountType,
+  Service,
+  type Mount,
+  type Node,
+  type ServiceSpec,
+  type Volume,
+  type ReleaseStep,
+} from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -15,7 +23,9 @@ import {
   toUser,
   trackedMounts,
   withOwner,
-  writableMounts, servicesUsing } from '../volumes/mounts.ts'
+  writableMounts,
+  servicesUsing,
+} from '../volumes/mounts.ts'
 import { abortOperation, newVolume, startOperation, keptSuffix } from '../volumes/operations.ts'
 import { groupOf, isSettled } from '../volumes/moves.ts'
 import { STACK_VOLUMES_LEVEL } from '../../shared/base/feature-level.ts'
@@ -72,19 +82,30 @@ export function planCopies(view: ReadView, request: StackCopy): readonly VolumeC
 }
 
 /** Among several volumes of one name, each gets the data of its own node. */
-function findReplaced(view: ReadView, { name, source }: VolumeCopyPlan, all: readonly VolumeCopyPlan[]): Volume | undefined {
+function findReplaced(
+  view: ReadView,
+  { name, source }: VolumeCopyPlan,
+  all: readonly VolumeCopyPlan[],
+): Volume | undefined {
   const existing = view.byName('volume', name)
   const isSingle = existing.length === 1 && all.filter((plan) => plan.name === name).length === 1
   return existing.find(({ nodeId }) => isSingle || nodeId === source.nodeId)
 }
 
-function findRefreshObstacle(view: ReadView, stack: string, { name, source, replaced }: VolumeCopyPlan, all: readonly VolumeCopyPlan[]): string | undefined {
+function findRefreshObstacle(
+  view: ReadView,
+  stack: string,
+  { name, source, replaced }: VolumeCopyPlan,
+  all: readonly VolumeCopyPlan[],
+): string | undefined {
   const planOf = ({ id }: Volume) => all.find((plan) => plan.replaced?.id === id)
   const stale = view.byName('volume', name).find((volume) => planOf(volume) === undefined)
-  if (stale !== undefined) return `the one on ${stale.hostname} would get no copy; first run "essaim volume rm ${stale.id}"`
+  if (stale !== undefined)
+    return `the one on ${stale.hostname} would get no copy; first run "essaim volume rm ${stale.id}"`
   if (replaced === undefined) return undefined
   const owners = [replaced.labels, ...servicesUsing(view, replaced).map(({ spec }) => spec?.annotations?.labels)]
-  if (replaced.hasContainers || owners.some((labels) => ownerOf(labels) !== stack)) return `it does not belong to ${stack} alone`
+  if (replaced.hasContainers || owners.some((labels) => ownerOf(labels) !== stack))
+    return `it does not belong to ${stack} alone`
   if (!isSettled(replaced)) return 'it is being created, moved, replaced or removed'
   const obstacle = obstacleOf(view, replaced)
   if (obstacle !== '') return obstacle
@@ -198,7 +219,10 @@ function withSourceStack(view: ReadView, target: Volume, source: Volume): Volume
   return { ...target, copiedFrom: ownerOf(source.labels) }
 }
 
-const listTargets = ({ volumeIds, replacedData }: StartedCopies): readonly string[] => [...volumeIds, ...Object.keys(replacedData)]
+const listTargets = ({ volumeIds, replacedData }: StartedCopies): readonly string[] => [
+  ...volumeIds,
+  ...Object.keys(replacedData),
+]
 
 /** Returns the names of the volumes that are not complete yet, and the first error, or ''. */
 export function followCopies(view: ReadView, copies: StartedCopies) {
@@ -208,7 +232,10 @@ export function followCopies(view: ReadView, copies: StartedCopies) {
   if (volumes.length < listTargets(copies).length) return { open, error: 'a copied volume was removed' }
   const failed = unfilled.find(({ operation }) => operation?.kind?.$case !== 'copy')
   if (failed === undefined) return { open, error: '' }
-  return { open, error: `cannot fill the volume ${failed.name}: ${failed.failures.at(-1)?.reason ?? 'it was cancelled'}` }
+  return {
+    open,
+    error: `cannot fill the volume ${failed.name}: ${failed.failures.at(-1)?.reason ?? 'it was cancelled'}`,
+  }
 }
 
 /** Ends the copies of a release that has failed, and removes the new volumes that no service uses. */

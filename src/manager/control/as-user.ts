@@ -5,7 +5,15 @@
 import type { FindContainerRequest, StackVariablesRequest, WebhookRequest } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, NetworkSpec, SecretSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
-import { claimObject, claimService, hasRole, judgeChange, judgeShell, judgeSize, judgeEntry } from '../../shared/access/index.ts'
+import {
+  claimObject,
+  claimService,
+  hasRole,
+  judgeChange,
+  judgeShell,
+  judgeSize,
+  judgeEntry,
+} from '../../shared/access/index.ts'
 import { findDeployer, isStackAccount, listStackAccounts, mayDeploy, withGrantsOf } from '../../shared/access/index.ts'
 import { judgeVariables, refusal, toVisible, type Deployer } from '../../shared/access/index.ts'
 import type { Clock } from '../../shared/base/clock.ts'

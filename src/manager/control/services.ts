@@ -134,7 +134,13 @@ type ValidSpec = ServiceSpec & { readonly task: TaskSpec }
 type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom'>
 
 /** Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws. */
-export function addService(view: WriteView, id: string, spec: ValidSpec, change: SpecChange, traits: Pick<Service, 'joinsVolumes'> = {}): readonly string[] {
+export function addService(
+  view: WriteView,
+  id: string,
+  spec: ValidSpec,
+  change: SpecChange,
+  traits: Pick<Service, 'joinsVolumes'> = {},
+): readonly string[] {
   const accepted = acceptSpec(view, spec, '')
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`

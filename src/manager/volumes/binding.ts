@@ -78,7 +78,9 @@ function bindToData(view: ReadView, task: Placed): Binding {
   const claimed = leavesData ? [] : claimedBy(view, task)
   const folders = service && !leavesData ? listFolders(view, service).filter((each) => mountsVolume(task, each)) : []
   // Any node can report a replicated volume of any name. That must not keep a slot from the data that it has.
-  const shared = [...sharedByCluster(view, task), ...folders].filter(({ name }) => claimed.every((volume) => volume.name !== name))
+  const shared = [...sharedByCluster(view, task), ...folders].filter(({ name }) =>
+    claimed.every((volume) => volume.name !== name),
+  )
   const own = [...claimed, ...shared]
   const [first] = own
   if (first !== undefined) return bindTo(view, task, first, own)

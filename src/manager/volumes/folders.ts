@@ -70,7 +70,9 @@ export function chooseFolderNode(view: ReadView, service: Service): string | und
 function listPartners(view: ReadView, service: Service): readonly Service[] {
   const stack = stackOf(service)
   const release = view.byName('release', stack).find(({ state }) => state === ReleaseState.RUNNING)
-  const planned = view.get('releaseContent', release?.id ?? '')?.services.map(({ spec }) => ({ ...Service.create(), spec }))
+  const planned = view
+    .get('releaseContent', release?.id ?? '')
+    ?.services.map(({ spec }) => ({ ...Service.create(), spec }))
   const members = planned ?? [...view.list('service')].filter((each) => stackOf(each) === stack)
   const mounts = members.flatMap((member) => listFolderNames(member).map((name) => ({ name, member })))
   const unvisited = Map.groupBy(mounts, ({ name }) => name)

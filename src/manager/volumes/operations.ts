@@ -80,7 +80,8 @@ export function commitOperation(view: WriteView, operationId: string): void {
     if (volume.operation === undefined) continue
     const { nodeId, secretHash, driver, keepAs } = volume.operation
     const { replication: record, epoch } = volume
-    const hasOtherFiles = isRestore(volume.operation) || ['upgrade', 'copy'].includes(volume.operation.kind?.$case ?? '')
+    const hasOtherFiles =
+      isRestore(volume.operation) || ['upgrade', 'copy'].includes(volume.operation.kind?.$case ?? '')
     const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
     view.update('volume', {
       ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),

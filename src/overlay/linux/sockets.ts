@@ -17,7 +17,9 @@ import {
   SOCK_DGRAM,
   SOCK_NONBLOCK,
   SOCK_STREAM,
-  SOL_SOCKET, lastErrno } from './libc.ts'
+  SOL_SOCKET,
+  lastErrno,
+} from './libc.ts'
 
 /** Backlog of listen(2). Sockets that only reserve a port receive no connections, because the rules redirect them. */
 const BACKLOG = 128

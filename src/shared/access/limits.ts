@@ -178,7 +178,10 @@ export function judgeResources(
 /** Returns a service that counts against the limits as the one-off task does. */
 export function toSingleReplica({ id, spec, serviceAnnotations }: Task): Service {
   const annotations = { labels: { [STACK_LABEL]: ownerOf(serviceAnnotations?.labels) } }
-  return Service.fromPartial({ id, spec: { annotations, task: spec, mode: { mode: { $case: 'replicated', value: { replicas: 1 } } } } })
+  return Service.fromPartial({
+    id,
+    spec: { annotations, task: spec, mode: { mode: { $case: 'replicated', value: { replicas: 1 } } } },
+  })
 }
 
 function judgeLimitsOf(
@@ -188,7 +191,9 @@ function judgeLimitsOf(
 ): void {
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
-  const oneOffs = [...facts.tasks({ serviceId: '' })].filter(({ oneOff, desiredState }) => oneOff && desiredState < TaskState.REMOVE)
+  const oneOffs = [...facts.tasks({ serviceId: '' })].filter(
+    ({ oneOff, desiredState }) => oneOff && desiredState < TaskState.REMOVE,
+  )
   const services = [...facts.list('service'), ...oneOffs.map(toSingleReplica)].filter(
     (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),
   )

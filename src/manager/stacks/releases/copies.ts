@@ -1,9 +1,30 @@
 /** The step of a release that fills its volumes from another stack. src/manager/backup/copies.ts has the rules. */
-import { StepKind, StepState, type ReleaseService, type ReleaseStep, type Service, type Volume } from '../../../../proto/gen/objects.ts'
-import { isStackAccount, judgeVolumeSource, mayDeploy, refusal, judgeVolumeLimit, nameOf } from '../../../shared/access/index.ts'
+import {
+  StepKind,
+  StepState,
+  type ReleaseService,
+  type ReleaseStep,
+  type Service,
+  type Volume,
+} from '../../../../proto/gen/objects.ts'
+import {
+  isStackAccount,
+  judgeVolumeSource,
+  mayDeploy,
+  refusal,
+  judgeVolumeLimit,
+  nameOf,
+} from '../../../shared/access/index.ts'
 import { EssaimError, invalidArgument, alreadyExists } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
-import { findSharedWrites, followCopies, listUncopied, planCopies, startCopies, dropCopies } from '../../backup/index.ts'
+import {
+  findSharedWrites,
+  followCopies,
+  listUncopied,
+  planCopies,
+  startCopies,
+  dropCopies,
+} from '../../backup/index.ts'
 import { requireLevel, STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import type { VolumeCopyPlan } from '../../backup/copies.ts'
@@ -28,10 +49,15 @@ function findCopies(writer: Writer, from: string, services: readonly ReleaseServ
   const plans = planCopies(writer.view, request)
   const deployer = user && { user, facts: writer.view, images: [] }
   const replaced = plans.flatMap((plan) => plan.replaced ?? [])
-  if (deployer) for (const volume of [...plans.map(({ source }) => source), ...replaced]) judgeVolumeSource(deployer, volume)
+  if (deployer)
+    for (const volume of [...plans.map(({ source }) => source), ...replaced]) judgeVolumeSource(deployer, volume)
   if (deployer) judgeVolumeLimit(deployer, 'DataFrom', replaced.length)
   if (replaced.length > 0)
-    requireLevel(writer.view.cluster()?.featureLevel ?? 0, STACK_VOLUMES_LEVEL, '--data-from can replace existing volumes')
+    requireLevel(
+      writer.view.cluster()?.featureLevel ?? 0,
+      STACK_VOLUMES_LEVEL,
+      '--data-from can replace existing volumes',
+    )
   return { request, plans, replaced }
 }
 
@@ -82,7 +108,9 @@ function planRestarts(view: ReadView, replaced: readonly Volume[], steps: readon
 
 /** Ends the copies of a release that has failed. Returns false if it has none. */
 export function endCopies(run: Run): boolean {
-  const step = run.release.steps.find(({ volumeIds, replacedData }) => volumeIds.length + Object.keys(replacedData).length > 0)
+  const step = run.release.steps.find(
+    ({ volumeIds, replacedData }) => volumeIds.length + Object.keys(replacedData).length > 0,
+  )
   if (step === undefined) return false
   dropCopies(run.view, step, run.nowMs)
   // Otherwise the step has noted this at its end.
@@ -95,7 +123,9 @@ function noteReplacedData(run: Run, { replacedData, dataFrom }: ReleaseStep): vo
   for (const [id, earlierHash] of Object.entries(replacedData)) {
     const volume = run.view.get('volume', id)
     if (volume === undefined || volume.secretHash === earlierHash) continue
-    run.note(`${volume.name} has the data of ${dataFrom} now; "essaim volume history ${volume.name}" lists its earlier data`)
+    run.note(
+      `${volume.name} has the data of ${dataFrom} now; "essaim volume history ${volume.name}" lists its earlier data`,
+    )
   }
 }
 
@@ -131,5 +161,6 @@ function requireConsent({ content }: Run, replaced: readonly Volume[]): void {
   const changes = JSON.parse(content.changesJson) as readonly ReleaseChange[]
   const agreed = changes.filter(({ Kind, Action }) => Kind === 'volume' && Action === 'update').map(({ Name }) => Name)
   const other = replaced.find(({ name }) => !agreed.includes(name))
-  if (other) throw alreadyExists('volume-exists', `the volume ${other.name} was created since the plan, and is not overwritten`)
+  if (other)
+    throw alreadyExists('volume-exists', `the volume ${other.name} was created since the plan, and is not overwritten`)
 }

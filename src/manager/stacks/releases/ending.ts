@@ -20,7 +20,16 @@ import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
 import { advisePeriodicPoints } from './point-steps.ts'
-import { hasEnded, isChange, isSameVersion, listServices, newStep, contentOf, listReleases, removeRelease } from './records.ts'
+import {
+  hasEnded,
+  isChange,
+  isSameVersion,
+  listServices,
+  newStep,
+  contentOf,
+  listReleases,
+  removeRelease,
+} from './records.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
@@ -329,7 +338,8 @@ export function finish(run: Run): void {
 
 /** After a failed first release, `stack run` needs its secrets and configs. They go when the stack is removed or forgotten. */
 function listAbandoned({ view, release, content }: Run): Run['content']['created'] {
-  const mayBeExamined = !release.cancelled && release.steps.some(hasChanged) && listServices(view, release.stack).length === 0
+  const mayBeExamined =
+    !release.cancelled && release.steps.some(hasChanged) && listServices(view, release.stack).length === 0
   return content.created.filter(({ kind }) => kind === 'network' || !mayBeExamined)
 }
 

@@ -3,7 +3,16 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
-import { ADMIN, inStack, judgeEntry, judgeOneOff, judgeSize, requireEntryRights, withConstraintOf, type Deployer } from '../../../shared/access/index.ts'
+import {
+  ADMIN,
+  inStack,
+  judgeEntry,
+  judgeOneOff,
+  judgeSize,
+  requireEntryRights,
+  withConstraintOf,
+  type Deployer,
+} from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'
@@ -38,7 +47,8 @@ export function runHandlers(parts: RunParts) {
       await store.update((view) => {
         const task = requireAllowedRun(view, known.taskId, call)
         const seenAtMs = store.clock.wallMs()
-        if (seenAtMs - task.oneOff.seenAtMs >= FOLLOW_MS) view.update('task', { ...task, oneOff: { ...task.oneOff, seenAtMs } })
+        if (seenAtMs - task.oneOff.seenAtMs >= FOLLOW_MS)
+          view.update('task', { ...task, oneOff: { ...task.oneOff, seenAtMs } })
       })
       await untilChanged(store, known)
       return store.view((view) => describeRun(view, requireRun(view, known.taskId, call), store.clock.wallMs()))

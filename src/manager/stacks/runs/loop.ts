@@ -74,5 +74,9 @@ export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
   if (!task.oneOff.fromRelease || listReleases(view, stack).some(isCarriedOut)) return
   const ids = task.spec?.networks.map(({ target }) => target) ?? []
   const own = ids.filter((id) => stackOfSpec(view.get('network', id)?.spec) === stack)
-  removeUnused(view, stack, own.map((id) => ({ kind: 'network', id })))
+  removeUnused(
+    view,
+    stack,
+    own.map((id) => ({ kind: 'network', id })),
+  )
 }

@@ -1,5 +1,12 @@
 /** Finds the spec from which a one-off task is made: that of a service, or of a release that has failed to create it. */
-import { ReleaseState, type ReleaseContent, type ReleaseService, type Service, type ServiceSpec, type TaskSpec } from '../../../../proto/gen/objects.ts'
+import {
+  ReleaseState,
+  type ReleaseContent,
+  type ReleaseService,
+  type Service,
+  type ServiceSpec,
+  type TaskSpec,
+} from '../../../../proto/gen/objects.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
 import { isPlaceholder } from '../../../shared/base/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
@@ -30,11 +37,15 @@ export interface ModelContext {
  *
  * @throws not-found `service-not-found`; failed-precondition `cannot-run`
  */
-export function prepareModels(context: ModelContext, reference: string): { readonly model: TaskModel; readonly dependencies: readonly TaskModel[] } {
+export function prepareModels(
+  context: ModelContext,
+  reference: string,
+): { readonly model: TaskModel; readonly dependencies: readonly TaskModel[] } {
   const { view, stack } = context
   const names = [`${stack}_${reference}`, reference]
   const [service] = names.flatMap((name) => findService(view, stack, name) ?? [])
-  if (service?.spec?.task) return { model: { spec: { ...service.spec, task: service.spec.task }, service }, dependencies: [] }
+  if (service?.spec?.task)
+    return { model: { spec: { ...service.spec, task: service.spec.task }, service }, dependencies: [] }
 
   const [newest] = listReleases(view, stack)
   const content = newest?.state === ReleaseState.FAILED ? contentOf(view, newest) : undefined
@@ -54,7 +65,12 @@ function explainUnknown({ view, stack }: ModelContext, reference: string, failed
 }
 
 /** A service may need a database without saying so. Jobs are left out: the command probably examines their failure. */
-function listMissingDependencies(view: ReadView, stack: string, { services }: ReleaseContent, entry: ReleaseService): readonly ReleaseService[] {
+function listMissingDependencies(
+  view: ReadView,
+  stack: string,
+  { services }: ReleaseContent,
+  entry: ReleaseService,
+): readonly ReleaseService[] {
   const needed = new Set([entry, ...services.filter(({ spec }) => findServiceDatabase(spec?.task) !== undefined)])
   for (const { dependsOn } of needed)
     for (const other of services) if (dependsOn.some(({ service }) => service === other.name)) needed.add(other)
@@ -68,7 +84,10 @@ function toModel(context: ModelContext, content: ReleaseContent, { name, spec }:
   if (spec?.task === undefined || imagesIn(spec.task).some(isPlaceholder))
     throw failedPrecondition('cannot-run', `${name} has no image, because its release has failed before building one`)
   checkReferences(context.view, spec.task)
-  const networks = spec.task.networks.map((config) => ({ ...config, target: provideNetwork(context, content, config.target) }))
+  const networks = spec.task.networks.map((config) => ({
+    ...config,
+    target: provideNetwork(context, content, config.target),
+  }))
   return { spec: { ...spec, task: { ...spec.task, networks } }, service: undefined }
 }
 

@@ -31,7 +31,8 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
   }
   if (stateOf(task) === TaskState.RUNNING) return toStatus('running')
   if (task.desiredState > TaskState.READY) return toStatus('starting')
-  if (stateOf(task) < TaskState.READY) return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
+  if (stateOf(task) < TaskState.READY)
+    return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
   const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, stackOfTask(task)) : []
   return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
 }

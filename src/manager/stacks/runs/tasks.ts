@@ -30,7 +30,10 @@ export function toCommandTask(view: ReadView, model: TaskModel, request: CreateR
     runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
     networks: task.networks.map((config) => ({ ...config, aliases: [], addresses: [] })),
     // A console is needed most when the node of the data is full.
-    resources: task.resources && { ...task.resources, reservations: reservations && { ...reservations, nanoCpus: 0, memoryBytes: 0 } },
+    resources: task.resources && {
+      ...task.resources,
+      reservations: reservations && { ...reservations, nanoCpus: 0, memoryBytes: 0 },
+    },
   }
   return { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
 }
@@ -59,7 +62,9 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
 /** A one-off task gets the data of the service's first slot. The scheduler finds its volumes, but not its host folders. */
 function findPlace(view: ReadView, { spec, service }: TaskModel): Pick<Task, 'slot' | 'nodeId'> {
   const placed = service ? [...view.tasks({ serviceId: service.id })].filter(({ nodeId }) => nodeId !== '') : []
-  const [first] = placed.sort((a, b) => a.slot - b.slot || Number(isWanted(b)) - Number(isWanted(a)) || newestFirst(a, b))
+  const [first] = placed.sort(
+    (a, b) => a.slot - b.slot || Number(isWanted(b)) - Number(isWanted(a)) || newestFirst(a, b),
+  )
   if (first?.slot === GLOBAL_SLOT) return { slot: GLOBAL_SLOT, nodeId: first.nodeId }
   const slot = first?.slot ?? 1
   const hasHostFolder = containerOf(spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
@@ -90,7 +95,12 @@ function withCommand(container: ContainerSpec, request: CreateRunRequest): Conta
 const hasOwnCommand = ({ command, entrypoint }: CreateRunRequest): boolean => command.length + entrypoint.length > 0
 
 /** The node refuses a second server at its start. But it cannot know what somebody will type into a shell. */
-function protectDatabase(view: ReadView, { spec, service }: TaskModel, container: ContainerSpec, request: CreateRunRequest): ContainerSpec {
+function protectDatabase(
+  view: ReadView,
+  { spec, service }: TaskModel,
+  container: ContainerSpec,
+  request: CreateRunRequest,
+): ContainerSpec {
   if (service === undefined) return container
   const guarded = listGuarded(view, service).map(({ source }) => source)
   const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => isWanted(task) || mayRun(task))
@@ -101,6 +111,8 @@ function protectDatabase(view: ReadView, { spec, service }: TaskModel, container
     const advice = `name another command, or first stop the service with "essaim service scale ${nameOf(service)}=0"`
     throw conflict('database-in-use', `a second server would damage the database in ${guarded.join(', ')}; ${advice}`)
   }
-  const mounts = container.mounts.map((mount) => (guarded.includes(mount.source) ? { ...mount, readOnly: true } : mount))
+  const mounts = container.mounts.map((mount) =>
+    guarded.includes(mount.source) ? { ...mount, readOnly: true } : mount,
+  )
   return { ...container, mounts }
 }

@@ -35,5 +35,10 @@ export const RUN_ROUTES = {
   /** Starts the command of a run. */
   'POST /runs/{id}/start': { role: 'deployer', status: 204 },
   /** Turns this connection into one to a TCP port of a container. Send `Connection: Upgrade` and `Upgrade: tcp`. */
-  'POST /containers/{id}/forward': { role: 'deployer', long: true, query: z.object({ port: between(1, 65_535) }), status: 101 },
+  'POST /containers/{id}/forward': {
+    role: 'deployer',
+    long: true,
+    query: z.object({ port: between(1, 65_535) }),
+    status: 101,
+  },
 } satisfies RouteTable

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MountType, type DeepPartial, type Mount, type Volume } from '../../../../proto/gen/objects.ts'
-import { findSharedWrites, listUncopied, planCopies, startCopies, dropCopies } from '../../../../src/manager/backup/copies.ts'
+import {
+  findSharedWrites,
+  listUncopied,
+  planCopies,
+  startCopies,
+  dropCopies,
+} from '../../../../src/manager/backup/copies.ts'
 import { claimVolumes } from '../../../../src/manager/volumes/index.ts'
 import { toUser } from '../../../../src/manager/volumes/mounts.ts'
 import { named, scene, service, volume } from './scene.ts'

@@ -33,7 +33,12 @@ function specWith(container: object, labels: object = {}) {
 
 /** Creates a service as the deployer. @throws its refusal */
 function create(container: object, labels: object = {}): void {
-  const facts = { get: () => undefined, list: () => [], tasks: () => [], cluster: () => undefined } as unknown as WholeStore
+  const facts = {
+    get: () => undefined,
+    list: () => [],
+    tasks: () => [],
+    cluster: () => undefined,
+  } as unknown as WholeStore
   const caller = { user: deployer, facts, images: ['a'] }
   const spec = claimService(caller, specWith(container, labels), undefined, () => undefined)
   judgeChange(caller, { kind: 'service', before: undefined, after: { ...Service.create(), spec } })

@@ -58,7 +58,8 @@ function allows(after: ServiceSpec, before?: ServiceSpec, volumes: readonly Volu
   const facts = {
     get: () => undefined,
     list: (kind: string) => (kind === 'volume' ? volumes : []),
-    tasks: () => [], cluster: () => undefined,
+    tasks: () => [],
+    cluster: () => undefined,
   }
   const stored = (each: ServiceSpec): Service => ({ ...Service.create(), spec: each })
   try {

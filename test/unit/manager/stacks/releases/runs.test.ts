@@ -15,7 +15,10 @@ async function startShop(services: StackSketch['services'] = { web: {} }): Promi
   await scene.write((view) => {
     const grants = { Stacks: { values: ['shop'] }, Networks: { values: ['host'] } }
     for (const id of ['ana', 'ben'])
-      view.create('user', StoredUser.fromPartial({ id, spec: { annotations: { name: id }, role: 'deployer', grants, tasks: 3 } }))
+      view.create(
+        'user',
+        StoredUser.fromPartial({ id, spec: { annotations: { name: id }, role: 'deployer', grants, tasks: 3 } }),
+      )
     view.update('cluster', { ...view.cluster()!, api: ApiSettings.create({ enabled: true }) })
   })
   return scene
@@ -32,8 +35,10 @@ async function run(scene: ReleaseScene, service = 'web', stack = 'shop'): Promis
   return taskId
 }
 
-const follow = (scene: ReleaseScene, taskId: string) => scene.ask<RunStatus>(ControlService.followRun, RunStatus.create({ taskId }))
-const enter = (scene: ReleaseScene, reference: string) => scene.ask(ControlService.findContainer, { reference, enters: true })
+const follow = (scene: ReleaseScene, taskId: string) =>
+  scene.ask<RunStatus>(ControlService.followRun, RunStatus.create({ taskId }))
+const enter = (scene: ReleaseScene, reference: string) =>
+  scene.ask(ControlService.findContainer, { reference, enters: true })
 
 test('a run has no alias and no port, lasts while its client is seen, and outlives the leader', async () => {
   const scene = await startShop({ web: { port: 8080 } })
@@ -106,7 +111,9 @@ test('a deployer enters the previews of its stack, unless they have data that it
   await scene.deploy({ name: 'shop-fix', services: { web: {}, agent: { folder: '/etc' } } })
   actAs(scene, 'ana')
   await assert.rejects(run(scene, 'web', 'shop-fix'), REFUSED)
-  await scene.write((view) => view.create('user', StoredUser.fromPartial({ id: 'stack:shop', previews: { 'shop-fix': 'shop' } })))
+  await scene.write((view) =>
+    view.create('user', StoredUser.fromPartial({ id: 'stack:shop', previews: { 'shop-fix': 'shop' } })),
+  )
   await enter(scene, await run(scene, 'web', 'shop-fix'))
   await enter(scene, 'shop-fix_web')
   await assert.rejects(enter(scene, 'shop-fix_agent'), /mount the host folder/)

@@ -1,0 +1,4 @@
+import gallery
+from django.core.management import execute_from_command_line
+
+execute_from_command_line()
