@@ -87,6 +87,8 @@ export class OrderRun {
       try {
         await work(open)
       } catch (error) {
+        const facts = { volumes: open.map(({ name }) => name), error: messageOf(error) }
+        this.#components.logger.info(facts, 'an order for a restore point fails')
         for (const volume of open) this.#answer(volume, { state: PointState.FAILED, ...explain(error) })
         // `end` tries again.
         for (const volume of open) await this.#parts.capture.discard(volume).catch(() => undefined)
@@ -111,13 +113,19 @@ export class OrderRun {
     const { clock, disk } = this.#components
     const { signal } = this.#abort
     using point = this.#parts.store.open(volume, volume.pointOrder.id)
-    for (let tries = 0; tries < UNMOUNT_WAIT.tries && disk.find(volume.name)?.isMounted === true; tries += 1)
-      await sleep(clock, UNMOUNT_WAIT.pauseMs, signal)
     const { path } = requireVolume(disk, toWanted(volume))
-    const isSame = await whileUnmounted(disk, volume.name, signal, (either) =>
-      hasSameFiles(path, point.data.path, either),
-    )
-    this.#answer(volume, { state: isSame ? PointState.UNCHANGED : PointState.CHANGED })
+    const compare = (either: AbortSignal): Promise<boolean> => hasSameFiles(path, point.data.path, either)
+    for (let tries = 1; ; tries += 1) {
+      try {
+        const isSame = await whileUnmounted(disk, volume.name, signal, compare)
+        this.#answer(volume, { state: isSame ? PointState.UNCHANGED : PointState.CHANGED })
+        return
+      } catch (error) {
+        // The node also mounts the volume for a moment when it prepares the next task.
+        if (!hasCode(error, 'volume-in-use') || tries === UNMOUNT_WAIT.tries) throw error
+      }
+      await sleep(clock, UNMOUNT_WAIT.pauseMs, signal)
+    }
   }
 
   #answer(volume: OrderedVolume, result: Partial<PointResult>): void {
@@ -142,9 +150,7 @@ export async function whileUnmounted<T>(
   cleanup.defer(disk.onChange(check))
   check()
   used.signal.throwIfAborted()
-  const result = await work(AbortSignal.any([signal, used.signal]))
-  used.signal.throwIfAborted()
-  return result
+  return await work(AbortSignal.any([signal, used.signal])).finally(() => used.signal.throwIfAborted())
 }
 
 function explain(error: unknown): Pick<PointResult, 'cause' | 'reason'> {
