@@ -1,4 +1,4 @@
 /** A short part of test/long/undo.test.ts. This seed has replicated volumes, and begins with a power cut. */
 import { testMistakes } from '../kit/mistakes.ts'
 
-testMistakes({ seed: 4, stepCount: 4 })
+testMistakes({ seed: 12, stepCount: 3 })

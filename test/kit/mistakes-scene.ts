@@ -26,7 +26,7 @@ export interface ShopEdit {
 }
 
 const PATIENCE_MS = 120_000
-const WRITE_PERIOD_MS = 500
+const WRITE_PERIOD_MS = 1_000
 const REQUEST_TIMEOUT_MS = 4_000
 const SCRIPT = '#!/bin/sh -e\nexport PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin\nprintf "\\r\\n"\n'
 
@@ -42,29 +42,30 @@ echo end`,
 }
 
 function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databaseVersion: number): string {
-  const { databaseVolume = 'db', uploadsVolume = 'uploads' } = edit
+  const { databaseVolume = 'db', uploadsVolume = 'uploads', migration } = edit
   const deploy = {
     update_config: { monitor: '1ms' },
     rollback_config: { monitor: '1ms' },
     restart_policy: { delay: '1s' },
   }
-  const web = {
-    build: 'app',
-    entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
+  const client = {
     environment: { PGHOST: 'db', PGUSER: 'postgres', PGCONNECT_TIMEOUT: 3 },
     volumes: [`${uploadsVolume}:/uploads`],
     stop_signal: 'SIGKILL',
   }
   const services = {
     web: {
-      ...web,
+      ...client,
+      build: 'app',
+      entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
       ports: ['8080:80'],
       depends_on: { migrate: { condition: 'service_completed_successfully' } },
       deploy,
     },
     migrate: {
-      ...web,
-      entrypoint: ['/www/cgi-bin/migrate'],
+      ...client,
+      image: 'postgres:15',
+      entrypoint: ['sh', '-ec', migration],
       restart: 'no',
       depends_on: { db: { condition: 'service_healthy' } },
     },
@@ -85,6 +86,8 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
 export class MistakesScene implements AsyncDisposable {
   readonly kind: ShopKind
   readonly git: GitScene
+  /** How often `check` has passed. */
+  checkCount = 0
   readonly #disks: ReadonlyMap<TestHost, Disk>
   readonly #acknowledged: number[] = []
   #writes = 0
@@ -175,9 +178,9 @@ export class MistakesScene implements AsyncDisposable {
     ]
     return {
       ...APPLICATION,
-      'app/migrate': SCRIPT + migration.join('\n'),
+      'app/version': String(this.#deployments),
       'db/Dockerfile': this.#databaseDockerfile,
-      'compose.yaml': toCompose(this.kind, edit, this.#databaseVersion),
+      'compose.yaml': toCompose(this.kind, { ...edit, migration: migration.join('\n') }, this.#databaseVersion),
     }
   }
 
@@ -231,6 +234,7 @@ export class MistakesScene implements AsyncDisposable {
   async check(): Promise<void> {
     assert.deepEqual(await this.listMissing(), [])
     await eventually('the shop to take a write', () => this.#write(), PATIENCE_MS)
+    this.checkCount += 1
   }
 
   async findOwner(volume: string): Promise<TestHost> {

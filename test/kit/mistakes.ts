@@ -12,6 +12,7 @@ import fc from 'fast-check'
 import { eventually } from './cluster.ts'
 import { MistakesScene, type ShopEdit } from './mistakes-scene.ts'
 
+const DATA = '/var/lib/postgresql/data'
 const DESTROY = 'psql -c "delete from items"; rm -f /uploads/*; sync -f /uploads'
 
 interface Choices {
@@ -43,12 +44,24 @@ async function destroyData(scene: MistakesScene, fails: boolean): Promise<string
   return find(output, /essaim stack rollback --data shop \d+/)
 }
 
+/** No client can ask here, so the node has to hold the new server back. */
+function misplaceDatabase(scene: MistakesScene, client: Choices['client'], flags: string): Promise<void> {
+  return scene.underWrites(async () => {
+    await scene.run(`${client} service update --detach ${flags} shop_db`)
+    await scene.untilUpdate('shop_db', 'paused')
+    await scene.check()
+    await scene.run(`${client} service rollback --detach shop_db`)
+    await scene.untilUpdate('shop_db', 'rollback_completed')
+  })
+}
+
 const toRenamed = (volume: Choices['volume']): ShopEdit =>
   volume === 'shop_db' ? { databaseVolume: 'db2' } : { uploadsVolume: 'uploads2' }
 
 const SERVICES = { shop_db: 'shop_db', shop_uploads: 'shop_web' }
 
-const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) => Promise<unknown>>> = {
+/** Each is one step, or two if it checks the shop in between. A mistake and its cure are one step. */
+const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices) => Promise<unknown>>> = {
   release: (scene) => scene.underWrites(() => scene.ship()),
 
   'new database image': async (scene) => {
@@ -59,6 +72,7 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
   'release and rollback': (scene) =>
     scene.underWrites(async () => {
       await scene.deploy()
+      await scene.check()
       await scene.run('essaim stack rollback shop')
     }),
 
@@ -67,6 +81,7 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
       const service = SERVICES[volume]
       await scene.run(`${client} service update --detach --env-add EDIT=${delayMs} ${service}`)
       await scene.untilUpdate(service, 'completed')
+      await scene.check()
       await scene.run(`${client} service rollback --detach ${service}`)
       await scene.untilUpdate(service, 'rollback_completed')
     }),
@@ -129,13 +144,12 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
   },
 
   'other folder for the database': (scene, { client }) =>
-    scene.underWrites(async () => {
-      await scene.run(`${client} service update --detach --env-add PGDATA=/var/lib/postgresql/data/new shop_db`)
-      await scene.untilUpdate('shop_db', 'paused')
-      await scene.check()
-      await scene.run(`${client} service rollback --detach shop_db`)
-      await scene.untilUpdate('shop_db', 'rollback_completed')
-    }),
+    misplaceDatabase(scene, client, `--env-add PGDATA=${DATA}/new`),
+
+  'other volume for the database': (scene, { client }) =>
+    misplaceDatabase(scene, client, `--mount-add source=shop_other,target=${DATA}`),
+
+  prune: (scene, { client }) => scene.run(`${client} volume prune --force --filter all=true`),
 
   'removed stack and volume': async (scene, { client, volume, trouble }) => {
     const owner = await scene.findOwner(volume)
@@ -146,7 +160,7 @@ const STEPS: Readonly<Record<string, (scene: MistakesScene, choices: Choices) =>
         ? owner.docker('volume', 'rm', volume)
         : scene.run(`essaim volume rm ${volume}@${owner.name}`),
     )
-    await eventually('the removed volume to be listed', () => scene.run(`essaim volume history | grep -w ${volume}`))
+    await eventually('the removed volume to be listed', () => scene.run(`essaim volume history | grep ' ${volume} '`))
     if (trouble === 'power cut') await scene.cutPower(owner)
     await scene.run(`essaim volume restore ${volume}`)
     await scene.deploy()
@@ -160,10 +174,10 @@ const CHOICES = fc.record({
   delayMs: fc.nat(5_000),
 })
 
-/** Every kind of step comes once, in a random order, before any comes again. */
-function generateSteps(seed: number, count: number): readonly (Choices & { readonly name: string })[] {
+/** Every episode comes once, in a random order, before any comes again. */
+function generateEpisodes(seed: number, count: number): readonly (Choices & { readonly name: string })[] {
   const options = { numRuns: count, seed, unbiased: true }
-  const kinds = Object.keys(STEPS)
+  const kinds = Object.keys(EPISODES)
   const names = fc.sample(fc.shuffledSubarray(kinds, { minLength: kinds.length }), options).flat()
   return fc.sample(CHOICES, options).map((choices, index) => ({ name: names[index]!, ...choices }))
 }
@@ -186,10 +200,12 @@ export function testMistakes({ seed, stepCount }: { readonly seed: number; reado
       await scene.renewDatabase()
       await scene.deploy()
       await scene.check()
-      for (const step of generateSteps(seed, stepCount)) {
-        console.log(JSON.stringify(step))
-        await STEPS[step.name]!(scene, step)
+      const lastCheck = scene.checkCount + stepCount
+      for (const episode of generateEpisodes(seed, stepCount)) {
+        console.log(JSON.stringify(episode))
+        await EPISODES[episode.name]!(scene, episode)
         await scene.check()
+        if (scene.checkCount >= lastCheck) break
       }
     } catch (error) {
       await printState(scene)

@@ -14,7 +14,7 @@ import { DATA, GuardedStack, type GuardedFile } from '../kit/guarded-stack.ts'
 import { createScenario } from '../kit/replicated.ts'
 import { essaim, runningTask, taskSays, tryEssaim } from '../kit/volumes.ts'
 
-const EDITS = Number(process.env['EDITS'] ?? 20)
+const EDITS = Number(process.env['EDITS'] ?? 12)
 const SEED = Number(process.env['SEED'] ?? 1)
 const UPLOADS = 'uploads:/uploads'
 

@@ -20,8 +20,8 @@ after(() => cluster[Symbol.asyncDispose]())
 
 const readRelease = (stack: string): Promise<Release> =>
   eventually('the leader to answer', async () => {
-    const { status, body } = await cluster.host('m1').api('GET', `/stacks/${stack}/releases/2`)
-    return status === 200 && (body as Release)
+    const { status, body } = await cluster.host('m1').api('GET', `/stacks/${stack}/releases`)
+    return status === 200 && (body as Release[])[0]
   })
 
 /** Returns the commands of the running containers that are no tasks. */
@@ -74,19 +74,29 @@ async function killAtSteps(stack: string, steps: Map<string, RegExp>, kill: () =
   }
 }
 
+/** Repeats the upgrade of a new stack until it has succeeded. Only a kill may make it fail. */
+async function upgradeUnderKills(steps: Map<string, RegExp>, kill: () => Promise<void>): Promise<void> {
+  stacks += 1
+  await using stack = await new GuardedStack(cluster, `shop${stacks}`, { node: 'w1' }).start()
+  for (let version = '15'; version === '15';) {
+    const stepCount = steps.size
+    await stack.change(NEXT_VERSION, '--upgrade-database', '--detach')
+    const { State, Error = '', Notes } = await killAtSteps(stack.name, steps, kill)
+    console.log(`${State} ${Error}`)
+    assert.ok(State === 'complete' || steps.size < stepCount, Error)
+    version = await stack.check()
+    assert.equal(version, Notes.join().includes('was upgraded') ? '17' : '15')
+    await eventually('the temporary containers to go', async () => (await listTemporary()).length === 0)
+  }
+}
+
 for (const [victim, kill] of Object.entries(FAULTS))
   scenario(`no row is lost if ${victim} is killed at each step of an upgrade`, async () => {
     const steps = new Map(Object.entries(STEPS))
-    // An upgrade may fail, or pass a step while the victim starts. The next one gets the remaining kills.
+    // An upgrade may pass a step while the victim starts. The next stack gets the remaining kills.
     while (steps.size > 0) {
       const stepCount = steps.size
-      stacks += 1
-      await using stack = await new GuardedStack(cluster, `shop${stacks}`, { node: 'w1' }).start()
-      await stack.change(NEXT_VERSION, '--upgrade-database', '--detach')
-      const { State, Error = '', Notes } = await killAtSteps(stack.name, steps, kill)
-      console.log(`${State} ${Error}`)
-      assert.equal(await stack.check(), Notes.join().includes('was upgraded') ? '17' : '15')
-      await eventually('the temporary containers to go', async () => (await listTemporary()).length === 0)
+      await upgradeUnderKills(steps, kill)
       assert.ok(steps.size < stepCount, `these steps were not seen: ${[...steps.keys()].join(', ')}`)
     }
   })
