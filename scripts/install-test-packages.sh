@@ -40,14 +40,14 @@ from_debian_13() {
     echo "$* could not be installed: tests of it are skipped" >&2
   rm -rf "$state"
 }
-# from_conda_forge PROGRAM PACKAGE: for programs that Debian does not have.
+# from_conda_forge PROGRAM PACKAGE [PATTERN]: for programs that Debian does not have. PATTERN finds one that is not in bin.
 from_conda_forge() {
   [ ! -e "$programs/bin/$1" ] || return 0
   command -v micromamba >/dev/null || { echo "install $1, or micromamba" >&2; return 0; }
   echo "installing $2"
   mkdir -p $programs/bin
   micromamba create --quiet --yes --prefix "$programs/$1" --channel conda-forge "$2" >/dev/null
-  ln -sf "$programs/$1/bin/$1" $programs/bin/
+  ln -sf "$programs/$1"/${3:-bin/$1} "$programs/bin/$1"
 }
 from_this_system() {
   [ $# -gt 0 ] || return 0
@@ -71,6 +71,11 @@ if [ "${1:-}" = only ]; then
       oauth2-proxy) from_conda_forge oauth2-proxy oauth2-proxy=7.15.1 ;;
       weed) from_conda_forge weed seaweedfs ;;
       gitea) from_conda_forge gitea gitea ;;
+      tofu) from_conda_forge tofu opentofu=1.11.5 ;;
+      terraform-provider-docker) from_conda_forge terraform-provider-docker terraform-provider-docker=4.2.0 'plugins/*/*/docker/*/*/*' ;;
+      qemu-system-x86_64) missing+=(qemu-system-x86) ;;
+      qemu-system-aarch64) missing+=(qemu-system-arm) ;;
+      depmod) missing+=(kmod) ;;
       *) missing+=("${packages[$command]:-$command}") ;;
     esac
   done

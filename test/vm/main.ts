@@ -5,9 +5,11 @@
  * The virtual machine uses the host's root file system, read-only with an overlay in memory. So it has the same
  * programs and this checkout, and its writes are discarded.
  *
+ * `-- --debian-13 amd64|arm64` boots a whole other system with the package instead: see debian-13/boot.sh.
+ *
  * Without KVM, or with ESSAIM_VM=emulated, the processor is emulated. This is 10 to 30 times slower.
  */
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import {
   accessSync,
@@ -154,7 +156,12 @@ async function boot(version: string, folder: string): Promise<number> {
 const quote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
 
 const words = process.argv.slice(2)
-if (words.length === 0) throw new Error('usage: npm run test:vm -- FILES, or npm run test:vm -- --shell COMMAND')
+if (words.length === 0) throw new Error('usage: npm run test:vm -- FILES | --shell COMMAND | --debian-13 ARCHITECTURE')
+if (words[0] === '--debian-13') {
+  execFileSync(process.execPath, [join(CHECKOUT, 'scripts/build.ts')], { stdio: 'inherit' })
+  const { status } = spawnSync(join(import.meta.dirname, 'debian-13/boot.sh'), words.slice(1), { stdio: 'inherit' })
+  process.exit(status ?? 1)
+}
 const script =
   words[0] === '--shell'
     ? words.slice(1).join(' ')

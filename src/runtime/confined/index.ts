@@ -7,9 +7,9 @@
  * Callers name only folders whose path no container can change, such as the root of a volume.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
-import { existsSync, lstatSync, readlinkSync } from 'node:fs'
+import { existsSync, lstatSync, readFileSync, readlinkSync } from 'node:fs'
 import type { Duplex, Readable, Writable } from 'node:stream'
-import { failedPrecondition, internalError, systemErrorCode } from '../../shared/base/errors.ts'
+import { failedPrecondition, internalError, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 
@@ -19,6 +19,7 @@ export const READ_FILES = ['CAP_DAC_OVERRIDE']
 export const WRITE_FILES = [...READ_FILES, 'CAP_CHOWN', 'CAP_FOWNER', 'CAP_FSETID', 'CAP_MKNOD', 'CAP_SETFCAP']
 
 const SYSTEM_FOLDERS = ['/usr', '/bin', '/sbin', '/lib', '/lib64']
+const APPARMOR_PROFILES = '/sys/kernel/security/apparmor/profiles'
 /** Only the end of a program's error output is kept. */
 const ERROR_TEXT_LENGTH = 1_000
 
@@ -54,7 +55,8 @@ export interface ConfinedProgram {
 
 /** @throws internal `program-failed`; failed-precondition `program-missing` */
 export function runConfined(request: ConfinedRequest): ConfinedProgram {
-  const child = spawn('bwrap', [...sandboxArguments(request), '--', ...request.command], {
+  const [program, ...args] = sandboxCommand(request)
+  const child = spawn(program, [...args, ...request.command], {
     env: { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C', ...request.env },
     stdio: ['pipe', 'pipe', 'pipe', request.socket === true ? 'pipe' : 'ignore'],
     // See `killGroup`.
@@ -69,26 +71,39 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
   return { stdin, stdout, socket: socket ?? undefined, ended }
 }
 
+type Command = readonly [program: string, ...args: string[]]
+
 /**
- * Returns the options of `bwrap`. A caller that starts it itself spawns it `detached`, and ends it with `killGroup`.
+ * Ubuntu's AppArmor profile for bwrap takes all capabilities from its children, so that users gain none in a user
+ * namespace. It applies to root too, whose tar could then not give a file its owner.
+ */
+function bwrapWithoutProfile(): Command {
+  const profiles = unlessErrno(['ENOENT', 'EACCES'], () => readFileSync(APPARMOR_PROFILES, 'utf8')) ?? ''
+  return profiles.split('\n').includes('bwrap (enforce)') ? ['aa-exec', '--profile=unconfined', '--', 'bwrap'] : ['bwrap']
+}
+
+/**
+ * Returns the words before a confined program. A caller that starts it itself spawns it `detached`, and ends it with
+ * `killGroup`.
  *
  * bubblewrap mounts everything with `nodev` and `nosuid`, and sets `no_new_privs`. There is no /dev and no /proc: through
  * both, a link in a volume could make the program change the mode of a file of the host.
  */
-export function sandboxArguments({
+export function sandboxCommand({
   mounts,
   capabilities,
-}: Pick<ConfinedRequest, 'mounts' | 'capabilities'>): readonly string[] {
+}: Pick<ConfinedRequest, 'mounts' | 'capabilities'>): Command {
   const system = SYSTEM_FOLDERS.filter((path) => existsSync(path)).flatMap((path) =>
     lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
   )
   return [
+    ...bwrapWithoutProfile(),
     ...['--unshare-pid', '--unshare-net', '--unshare-ipc', '--unshare-uts', '--die-with-parent', '--new-session'],
     ...['--cap-drop', 'ALL', ...capabilities.flatMap((name) => ['--cap-add', name])],
     ...system,
     ...mounts.flatMap(({ source, target, writable }) => [writable === true ? '--bind' : '--ro-bind', source, target]),
     // The root is in memory. A program that needs temporary files gets a folder for them from its caller.
-    ...['--remount-ro', '/', '--chdir', '/'],
+    ...['--remount-ro', '/', '--chdir', '/', '--'],
   ]
 }
 

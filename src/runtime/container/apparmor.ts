@@ -65,6 +65,9 @@ profile ${DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected,mediate_deleted) 
   signal (receive) peer=runc,
   signal (send, receive) peer=${DEFAULT_APPARMOR_PROFILE},
   ptrace (trace, tracedby, read, readby) peer=${DEFAULT_APPARMOR_PROFILE},
+  # Under no-new-privileges, crun stacks its own profile on this one, unless it runs from memory.
+  signal (send, receive) peer=crun//&${DEFAULT_APPARMOR_PROFILE},
+  ptrace (trace, tracedby, read, readby) peer=crun//&${DEFAULT_APPARMOR_PROFILE},
 
   # In /proc, only the folders of processes are writable.
   deny /proc/* w,

@@ -5,6 +5,9 @@
  * crun runs itself again from a protected copy unless it already runs from one (CVE-2019-5736). That costs a second
  * exec with dynamic linking, three mount calls and a file: a fifth of a start's CPU time. crun itself suggests a shared
  * sealed copy to avoid this.
+ *
+ * The copy also gets no AppArmor profile. Under `no-new-privileges`, crun would stack its own on the container's. Docker's
+ * profile, which may be the one that is loaded, then forbids signals within the container.
  */
 import { closeSync, readFileSync, statSync, writeSync } from 'node:fs'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -32,12 +35,8 @@ export class SealedProgram {
     if (identity === undefined) return
     let fd: number | undefined
     try {
-      fd = makeMemoryFile(this.#path)
-      writeWhole(fd, readFileSync(this.#path))
-      sealFile(fd)
-      // This path names the daemon's own descriptor, so no child has to inherit it. Once the program has been executed,
-      // it no longer depends on the daemon.
-      const path = `/proc/${process.pid}/fd/${fd}`
+      fd = sealCopy(this.#path)
+      const path = toPath(fd)
       await runProgram(path, ['--version'], { timeoutMs: TRIAL_TIMEOUT_MS })
       this.#copy = { path, identity }
     } catch (error) {
@@ -46,9 +45,31 @@ export class SealedProgram {
     }
   }
 
-  /** Path of the copy. Without a copy, or after the program was replaced (upgraded), the program's own path. */
+  /** Path of the copy. It is made again after an upgrade of the program. Without a copy, the program's own path. */
   get path(): string {
-    return this.#copy !== undefined && readIdentity(this.#path) === this.#copy.identity ? this.#copy.path : this.#path
+    const identity = readIdentity(this.#path)
+    if (this.#copy === undefined || identity === undefined) return this.#path
+    // The earlier copy stays open, because a conmon may be about to run it.
+    if (identity !== this.#copy.identity) this.#copy = { path: toPath(sealCopy(this.#path)), identity }
+    return this.#copy.path
+  }
+}
+
+/**
+ * This path names the daemon's own descriptor, so no child has to inherit it. Once the program has been executed, it no
+ * longer depends on the daemon.
+ */
+const toPath = (fd: number): string => `/proc/${process.pid}/fd/${fd}`
+
+function sealCopy(path: string): number {
+  const fd = makeMemoryFile(path)
+  try {
+    writeWhole(fd, readFileSync(path))
+    sealFile(fd)
+    return fd
+  } catch (error) {
+    closeSync(fd)
+    throw error
   }
 }
 

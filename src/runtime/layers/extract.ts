@@ -14,7 +14,7 @@ import type { Readable, Writable } from 'node:stream'
 import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { drained } from '../../shared/base/streams.ts'
-import { sandboxArguments, WRITE_FILES } from '../confined/index.ts'
+import { sandboxCommand, WRITE_FILES } from '../confined/index.ts'
 import { decompress } from './compression.ts'
 import { openSocketPair } from './linux/syscalls.ts'
 import type { TarHeader } from './tar/parser.ts'
@@ -108,7 +108,7 @@ function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProce
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
   try {
     const mounts = [{ source: folder, target: TARGET, writable: true }]
-    const sandbox = ['bwrap', ...sandboxArguments({ mounts, capabilities: WRITE_FILES }), '--']
+    const sandbox = sandboxCommand({ mounts, capabilities: WRITE_FILES })
     const command = ['tar', ...TAR_OPTIONS, ...RECORDS, ...options]
     const tar = spawn('prlimit', [`--data=${MAX_MEMORY_BYTES}`, ...sandbox, ...command], {
       detached: true,

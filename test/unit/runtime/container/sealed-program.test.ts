@@ -17,7 +17,7 @@ function program(name: string, text: string): string {
   return path
 }
 
-test('a program runs from a copy that nobody can write to, until it is replaced', async () => {
+test('a program runs from a copy that nobody can write to, also after it is replaced', async () => {
   const path = program('tool', 'echo "one $1"')
   const sealed = new SealedProgram(path)
   assert.equal(sealed.path, path, 'not prepared yet')
@@ -29,7 +29,8 @@ test('a program runs from a copy that nobody can write to, until it is replaced'
   }, /EPERM/)
   rmSync(path)
   program('tool', 'echo "another $1"')
-  assert.equal(sealed.path, path)
+  assert.notEqual(sealed.path, path)
+  assert.equal(execFileSync(sealed.path, ['x']).toString(), 'another x\n')
 })
 
 test('a program that does not run, or is not there, keeps its path', async () => {
