@@ -51,3 +51,12 @@ test('a node without systemd is neither upgraded nor rebooted', async () => {
   assert.match(await essaim('node reboot --force m1', 1), /m1 does not run systemd/)
   assert.match(await essaim('node reboot', 1), /name the nodes to reboot, or give --all/)
 })
+
+test('without SSH, a swarm on a public address is not encrypted, and both clients warn', async () => {
+  const warning = /public addresses such as 198.20.0.1, and overlay networks are not encrypted/
+  assert.doesNotMatch((await m1.tryDocker('info')).stderr, /public addresses/)
+  await m1.docker('swarm', 'leave', '--force')
+  await m1.host.run(['ip', 'address', 'add', '198.20.0.1/32', 'dev', 'eth0'])
+  assert.match(await essaim('swarm init --advertise-addr 198.20.0.1'), warning)
+  assert.match((await m1.tryDocker('info')).stderr, warning)
+})

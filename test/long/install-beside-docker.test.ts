@@ -50,3 +50,19 @@ test('without that fault, the same command makes a node that runs containers wit
   await machine.run('/usr/lib/essaim/deploy/examples/demo-image.sh')
   assert.equal(await machine.run('essaim run --rm --init essaim/demo:1 cat /proc/1/comm'), 'docker-init')
 })
+
+test('on a public address, a new swarm is encrypted if the kernel can, unless a flag says otherwise', async () => {
+  await machine.run('ip link add public up type veth peer far; ip link set far up; ip address add 198.20.0.1/32 dev public')
+  const cases = [
+    { flags: '--advertise-addr public:2377', kernel: 'true', says: /will be encrypted/, option: 'true' },
+    { flags: '--advertise-addr 198.20.0.1 --encrypt=false', kernel: 'true', says: /are not encrypted/, option: '' },
+    { flags: '--data-path-addr 198.20.0.1', kernel: 'false', says: /has no WireGuard to encrypt/, option: '' },
+  ]
+  for (const { flags, kernel, says, option } of cases) {
+    // All machines have the kernel of this one, so a wrapper answers the check for WireGuard.
+    const wrapper = `#!/bin/sh\ncase $* in *"probe type wireguard") exec ${kernel} ;; esac\nexec /usr/bin/ip "$@"`
+    await machine.run(`echo '${wrapper}' | install /dev/stdin /usr/local/sbin/ip; essaim swarm leave --force`)
+    assert.match(await all.run(`rm -r docker; ${PRODUCT}/bin/essaim swarm init --ssh root@192.0.2.11 ${flags}`), says)
+    assert.equal(await machine.run(`essaim network inspect --format '{{or .Options.encrypted ""}}' ingress`), option)
+  }
+})

@@ -128,7 +128,7 @@ test('a repository that another key has signed is refused', async () => {
 })
 
 test('one command installs the first manager and makes a context, and a second run changes nothing', async () => {
-  assert.match(await laptop(INIT), /is the first manager[^]*overlay networks are not encrypted/)
+  assert.match(await laptop(INIT), /is the first manager/)
   const id = await laptop('essaim swarm update --dispatcher-heartbeat 5s >/dev/null; essaim node ls --quiet')
   assert.match(await laptop(INIT), /is a manager already/)
   assert.equal(await laptop('docker context show'), 'default')

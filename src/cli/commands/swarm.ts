@@ -1,6 +1,7 @@
 /** The commands `essaim swarm …`. */
 import { text } from 'node:stream/consumers'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
 import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'
@@ -37,6 +38,13 @@ async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   return `To add a ${role} to this swarm, run the following command:\n\n    essaim swarm join --token ${token} ${address}\n\n`
 }
 
+async function warnIfExposed(cli: Cli, dataPathAddress: string | undefined): Promise<void> {
+  const client = cli.client()
+  const [swarm, info] = await Promise.all([client.call('GET /swarm'), client.call('GET /info')])
+  if (swarm.Spec.EncryptionConfig.EncryptOverlays === true) return
+  for (const warning of warnOfPlainOverlays([dataPathAddress ?? info.Swarm.NodeAddr])) cli.stderr.write(`${warning}\n`)
+}
+
 const init: CommandSpec = {
   name: 'init',
   help: 'Initialize a swarm',
@@ -50,7 +58,8 @@ const init: CommandSpec = {
     { flags: '--default-addr-pool <subnet>', list: true, help: 'Default address pool in CIDR format' },
     { flags: '--default-addr-pool-mask-length <int>', help: 'Default address pool subnet mask length', default: '24' },
     { flags: '--force-new-cluster', help: 'Force create a new cluster from current state' },
-    { flags: '--encrypt', help: 'Encrypt all overlay networks, including the ingress network (Essaim only)' },
+    {
+ flags: '--encrypt', bool: true, help: 'Encrypt all overlay networks; the default with --ssh on a public address (Essaim only)' },
     {
       flags: '--ssh <user@host>',
       help: 'Install Essaim on this machine, create the swarm there, and a context here (Essaim only)',
@@ -72,6 +81,7 @@ const init: CommandSpec = {
       "To add a manager to this swarm, run 'essaim swarm join-token manager' and follow the instructions.\n\n",
     )
     if (options['autolock'] === true) cli.stdout.write(await unlockKeyHint(client))
+    await warnIfExposed(cli, options['dataPathAddr'] as string | undefined)
     return 0
   },
 }

@@ -27,11 +27,16 @@ export interface InstallOptions {
   checkMore?(node: string): Promise<void>
 }
 
+/** What a node may lack. */
+export interface Abilities {
+  readonly hasWireGuard: boolean
+}
+
 export const report = (cli: Cli, machine: SshMachine, text: string): boolean =>
   cli.stdout.write(`${machine.name}: ${text}\n`)
 
 /** @throws failed-precondition `machine-unfit` */
-export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<void> {
+export async function install(cli: Cli, machine: SshMachine, options: InstallOptions): Promise<Abilities> {
   const { delivery } = options
   const inFolder = (script: string, ...args: readonly string[]) => machine.run(`cd ${FOLDER}\n${script}`, ...args)
   const home = delivery ? UNPACKED : INSTALLED
@@ -64,7 +69,8 @@ export async function install(cli: Cli, machine: SshMachine, options: InstallOpt
   }
   await machine.run('systemctl start essaimd')
   // Only now can the checks start a container.
-  if (delivery) await check(machine, INSTALLED, options, false, 'Essaim is installed, but the machine is in no cluster')
+  const final = await check(machine, INSTALLED, options, false, 'Essaim is installed, but the machine is in no cluster')
+  return { hasWireGuard: final.some(({ name, verdict }) => name === 'WireGuard' && verdict === 'fit') }
 }
 
 const formatFinding = ({ name, detail, remedy }: Finding): string => toPlainText(`${name}: ${detail}: ${remedy}`)

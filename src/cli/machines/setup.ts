@@ -1,16 +1,18 @@
 /** `swarm init --ssh` and `node add`. Each step first looks at what is there, so a second run completes an interrupted one. */
 import { createReadStream } from 'node:fs'
-import { BlockList, isIPv4, isIPv6 } from 'node:net'
+import { isIPv4 } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
 import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
+import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { forEach } from '../each.ts'
 import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { NodeObject, SwarmObject } from '../swarm-types.ts'
 import { addApiName, chooseContextName, createContext } from './admin-context.ts'
+import { encryptsByDefault } from './encryption.ts'
 import { install, report, type Delivery } from './install.ts'
 import { findFile, readOwnSource, readSource, type PackageSource } from './packages.ts'
 import { checkPorts } from './ports.ts'
@@ -27,7 +29,6 @@ const READY_TIMEOUT_MS = 300_000
 const POLL_MS = 1_000
 /** The nodes' own probes find a blocked overlay port within this time. They run only beside published ports. */
 const OVERLAY_PROBES_MS = 12_000
-const PRIVATE = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '127.0.0.0/8', 'fc00::/7']
 
 async function withMachine(cli: Cli, name: string, work: (machine: SshMachine) => Promise<void>): Promise<void> {
   try {
@@ -68,20 +69,14 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
   // A mistake in a flag must show before the installation.
   specWithFlags(EMPTY_SPEC, options)
   const given = await readSource(cli, options)
-  const source = isGiven(given) ? given : readOwnSource()
   await withMachine(cli, target, async (machine) => {
     const host = await machine.resolveHost()
     const contextName = chooseContextName(cli, host, options['contextName'] as string | undefined)
     const client = machine.client()
     const member = await readMembership(machine)
     const encrypt = options['encrypt'] === true
-    if (member === undefined) {
-      const delivery = machine.facts.version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
-      await install(cli, machine, { delivery, needsWireGuard: encrypt })
-      const { address } = machine.facts
-      const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
-      await initSwarm(client, { ...options, advertiseAddr }, source.repository)
-    } else if (!member.ControlAvailable)
+    if (member === undefined) await installAndInit(cli, machine, given, options)
+    else if (!member.ControlAvailable)
       throw conflict(
         'in-swarm',
         `the machine is in a swarm already, and is no working manager: see "essaim info" there`,
@@ -96,10 +91,21 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
     )
     if (Spec.EncryptionConfig.AutoLockManagers) cli.stdout.write(await unlockKeyHint(client))
     await createContext(cli, machine, host, contextName)
-    warnOfPlainOverlays(cli, Spec, await client.call('GET /nodes'))
+    warnIfExposed(cli, Spec, await client.call('GET /nodes'))
     cli.stdout.write('\nTo add machines, run:\n\n    essaim node add [--manager] USER@HOST...\n')
   })
   return 0
+}
+
+async function installAndInit(cli: Cli, machine: SshMachine, given: PackageSource, options: OptionValues): Promise<void> {
+  const source = isGiven(given) ? given : readOwnSource()
+  const { address, version } = machine.facts
+  const delivery = version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
+  const abilities = await install(cli, machine, { delivery, needsWireGuard: options['encrypt'] === true })
+  const advertiseAddr = options['advertiseAddr'] ?? (isIPv4(address) && !address.startsWith('127.') ? address : '')
+  const dataPath = String(options['dataPathAddr'] ?? advertiseAddr)
+  const encrypt = options['encrypt'] ?? (await encryptsByDefault(cli, machine, dataPath, abilities))
+  await initSwarm(machine.client(), { ...options, advertiseAddr, encrypt }, source.repository)
 }
 
 export async function addNodes(cli: Cli, targets: readonly string[], options: OptionValues): Promise<ExitStatus> {
@@ -127,7 +133,7 @@ export async function addNodes(cli: Cli, targets: readonly string[], options: Op
     cli.stdout.write('Checking the overlay between the nodes\n')
     await delay(OVERLAY_PROBES_MS, undefined, { signal: cli.signal })
   }
-  warnOfPlainOverlays(cli, swarm.Spec, await client.call('GET /nodes'))
+  warnIfExposed(cli, swarm.Spec, await client.call('GET /nodes'))
   const { Problems } = await client.call('GET /status')
   const problems = Problems.filter(({ Kind }) => Kind === 'network' || Kind === 'majority-at-risk')
   for (const { Message, Advice } of problems) cli.stderr.write(`WARNING: ${Message} ${Advice}\n`)
@@ -226,15 +232,7 @@ async function chooseDelivery(
     : toDelivery({ files: [], repository: swarm.Spec.Repository }, machine, version)
 }
 
-function warnOfPlainOverlays(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {
-  const family = (address: string) => (isIPv6(address) ? 'ipv6' : 'ipv4')
-  const list = new BlockList()
-  for (const [base = '', length] of PRIVATE.map((cidr) => cidr.split('/')))
-    list.addSubnet(base, Number(length), family(base))
-  const [address] = nodes.flatMap(({ Status: { Addr } }) => (Addr && !list.check(Addr, family(Addr)) ? Addr : []))
-  if (address === undefined || spec.EncryptionConfig.EncryptOverlays === true) return
-  cli.stderr.write(
-    `WARNING: nodes use public addresses such as ${address}, and overlay networks are not encrypted: others on the way can read what containers on different nodes say.\n` +
-      'Create the swarm with --encrypt, or with --advertise-addr in a private network. For a swarm in use, see the guide "Protect a cluster".\n',
-  )
+function warnIfExposed(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {
+  if (spec.EncryptionConfig.EncryptOverlays === true) return
+  for (const warning of warnOfPlainOverlays(nodes.map(({ Status }) => Status.Addr ?? ''))) cli.stderr.write(`${warning}\n`)
 }

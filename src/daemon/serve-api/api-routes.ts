@@ -54,6 +54,7 @@ import type { ContainerConfig } from '../../shared/api-types/containers.ts'
 import type { ImageConfig } from '../../shared/api-types/images.ts'
 import { forwardRoute, runRoutes } from '../../api/routes/runs.ts'
 import {
+  encryptionWarnings,
   readBuildFacts,
   managerHeaders,
   swarmHeader,
@@ -266,6 +267,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
         swarm: () => swarmInfo(swarm, agent.failure),
         notices: async () => [
           ...(await parts.warnings()).map((message) => `WARNING: ${message}`),
+          ...(await encryptionWarnings(swarm)),
           ...plane.notices().map(({ message }) => `WARNING: ${message}`),
           ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),
         ],

@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { randomUUID } from 'node:crypto'
+import { warnOfPlainOverlays } from '../../shared/base/public-address.ts'
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { DeviceListing } from '../../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
@@ -176,6 +177,14 @@ export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise
       status.manager && { Nodes: status.managerState.nodeCount, Managers: status.managerState.managerCount }),
     ...(cluster !== undefined && { Cluster: shown }),
   }
+}
+
+/** Docker's client shows no warning of `swarm init`, so a manager's `docker info` has this one. */
+export async function encryptionWarnings(swarm: SwarmNode): Promise<readonly string[]> {
+  const warnings = warnOfPlainOverlays([swarm.identity()?.dataPathAddress ?? ''])
+  if (warnings.length === 0) return []
+  const spec = (await swarm.manager.cluster())?.spec
+  return spec === undefined || spec.encryptOverlays === true ? [] : warnings
 }
 
 /** Returns the Swarm header of ping responses: `inactive`, `active/worker`, `active/manager`, `locked`. */
