@@ -3413,6 +3413,11 @@ components:
           type: array
           items:
             type: string
+        ProxyProtocolFrom:
+          description: Addresses of load balancers, which must begin each connection with a header of the PROXY protocol.
+          type: array
+          items:
+            type: string
         RedirectToHttps:
           description: Redirects plain requests for hosts that have a certificate; true at first.
           type: boolean
@@ -3544,6 +3549,11 @@ components:
           format: int64
         TrustedProxies:
           description: Subnets of proxies whose X-Forwarded-* headers are kept.
+          type: array
+          items:
+            type: string
+        ProxyProtocolFrom:
+          description: Absent in earlier versions.
           type: array
           items:
             type: string

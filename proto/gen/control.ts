@@ -441,6 +441,7 @@ export interface UpdateHttpRequest {
   readonly trustedProxies: UpdateHttpRequest_Ranges | undefined;
   readonly acme: UpdateHttpRequest_Acme | undefined;
   readonly redirectsToHttps?: boolean | undefined;
+  readonly proxyProtocolFrom?: UpdateHttpRequest_Ranges | undefined;
 }
 
 /** See AcmeSettings. */
@@ -3859,6 +3860,7 @@ function createBaseUpdateHttpRequest(): UpdateHttpRequest {
     trustedProxies: undefined,
     acme: undefined,
     redirectsToHttps: undefined,
+    proxyProtocolFrom: undefined,
   };
 }
 
@@ -3881,6 +3883,9 @@ export const UpdateHttpRequest = {
     }
     if (message.redirectsToHttps !== undefined) {
       writer.uint32(48).bool(message.redirectsToHttps);
+    }
+    if (message.proxyProtocolFrom !== undefined) {
+      UpdateHttpRequest_Ranges.encode(message.proxyProtocolFrom, writer.uint32(58).fork()).ldelim();
     }
     return writer;
   },
@@ -3934,6 +3939,13 @@ export const UpdateHttpRequest = {
 
           message.redirectsToHttps = reader.bool();
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.proxyProtocolFrom = UpdateHttpRequest_Ranges.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -3958,6 +3970,9 @@ export const UpdateHttpRequest = {
       ? UpdateHttpRequest_Acme.fromPartial(object.acme)
       : undefined;
     message.redirectsToHttps = object.redirectsToHttps ?? undefined;
+    message.proxyProtocolFrom = (object.proxyProtocolFrom !== undefined && object.proxyProtocolFrom !== null)
+      ? UpdateHttpRequest_Ranges.fromPartial(object.proxyProtocolFrom)
+      : undefined;
     return message;
   },
 };

@@ -188,7 +188,11 @@ export interface HttpListeners {
     | string
     | undefined;
   /** The part of `trusted_proxies` that only the imported configuration names. Nodes below feature level 7 need it there. */
-  readonly onlyImported?: HttpListeners_Subnets | undefined;
+  readonly onlyImported?:
+    | HttpListeners_Subnets
+    | undefined;
+  /** See HttpSettings. */
+  readonly proxyProtocolFrom?: HttpListeners_Subnets | undefined;
 }
 
 export interface HttpListeners_Subnets {
@@ -1822,6 +1826,7 @@ function createBaseHttpListeners(): HttpListeners {
     redirectsToHttps: false,
     dashboardDomain: undefined,
     onlyImported: undefined,
+    proxyProtocolFrom: undefined,
   };
 }
 
@@ -1844,6 +1849,9 @@ export const HttpListeners = {
     }
     if (message.onlyImported !== undefined) {
       HttpListeners_Subnets.encode(message.onlyImported, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.proxyProtocolFrom !== undefined) {
+      HttpListeners_Subnets.encode(message.proxyProtocolFrom, writer.uint32(58).fork()).ldelim();
     }
     return writer;
   },
@@ -1897,6 +1905,13 @@ export const HttpListeners = {
 
           message.onlyImported = HttpListeners_Subnets.decode(reader, reader.uint32());
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.proxyProtocolFrom = HttpListeners_Subnets.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1918,6 +1933,9 @@ export const HttpListeners = {
     message.dashboardDomain = object.dashboardDomain ?? undefined;
     message.onlyImported = (object.onlyImported !== undefined && object.onlyImported !== null)
       ? HttpListeners_Subnets.fromPartial(object.onlyImported)
+      : undefined;
+    message.proxyProtocolFrom = (object.proxyProtocolFrom !== undefined && object.proxyProtocolFrom !== null)
+      ? HttpListeners_Subnets.fromPartial(object.proxyProtocolFrom)
       : undefined;
     return message;
   },

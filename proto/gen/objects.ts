@@ -2173,6 +2173,8 @@ export interface HttpSettings {
   readonly imported: { [key: string]: string };
   /** Whether plain requests for a host with a certificate are redirected. False if an earlier build enabled the ingress. */
   readonly redirectsToHttps: boolean;
+  /** Addresses of load balancers, which begin each connection with a header of the PROXY protocol. */
+  readonly proxyProtocolFrom: readonly string[];
 }
 
 export interface HttpSettings_ImportedEntry {
@@ -17499,6 +17501,7 @@ function createBaseHttpSettings(): HttpSettings {
     acme: undefined,
     imported: {},
     redirectsToHttps: false,
+    proxyProtocolFrom: [],
   };
 }
 
@@ -17524,6 +17527,9 @@ export const HttpSettings = {
     });
     if (message.redirectsToHttps !== false) {
       writer.uint32(56).bool(message.redirectsToHttps);
+    }
+    for (const v of message.proxyProtocolFrom) {
+      writer.uint32(66).string(v!);
     }
     return writer;
   },
@@ -17587,6 +17593,13 @@ export const HttpSettings = {
 
           message.redirectsToHttps = reader.bool();
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.proxyProtocolFrom.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17615,6 +17628,7 @@ export const HttpSettings = {
       return acc;
     }, {});
     message.redirectsToHttps = object.redirectsToHttps ?? false;
+    message.proxyProtocolFrom = object.proxyProtocolFrom?.map((e) => e) || [];
     return message;
   },
 };

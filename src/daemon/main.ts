@@ -9,12 +9,13 @@ import { createEssaimd } from './essaimd.ts'
 import { keepSmallOnceStarted } from './process/heap-growth.ts'
 import { productVersion } from './serve-api/info.ts'
 import { LAST_CHANGES_LIMIT_MS } from '../data/replication/index.ts'
+import { DEPARTURE_LIMIT_MS } from '../ingress/index.ts'
 import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
 
 /**
  * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If the machine shuts down,
- * `--shutdown-timeout` is added for stopping the containers, and some time for replicated volumes.
+ * `--shutdown-timeout` is added for stopping the containers, and some time for a load balancer and replicated volumes.
  */
 const STOP_DEADLINE_MS = 4_500
 
@@ -40,7 +41,7 @@ async function main(): Promise<void> {
     if (stopping) return
     stopping = true
     const withMachine = await isMachineShuttingDown()
-    const shutdownMs = configuration.shutdownTimeoutSeconds * 1000 + LAST_CHANGES_LIMIT_MS
+    const shutdownMs = DEPARTURE_LIMIT_MS + configuration.shutdownTimeoutSeconds * 1000 + LAST_CHANGES_LIMIT_MS
     const deadlineMs = STOP_DEADLINE_MS + (withMachine ? shutdownMs : 0)
     logger.info(
       { signal },

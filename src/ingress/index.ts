@@ -22,6 +22,7 @@ import type { NodeHttpReport, TraceStep } from '../shared/api-types/http.ts'
 import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
+import { Departure } from './departure.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
@@ -40,6 +41,7 @@ import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 import { PlannedGaps } from './gaps.ts'
 
+export { DEPARTURE_LIMIT_MS } from './departure.ts'
 export { percentile } from './meters.ts'
 
 export interface HttpProxyComponents {
@@ -62,6 +64,7 @@ const LOG_CLEANING_PERIOD_MS = 3_600_000
 
 export class HttpProxy implements AssignedProxy {
   readonly accessLog: AccessLog
+  readonly departure: Departure
   readonly #components: HttpProxyComponents
   readonly #haproxy: Haproxy
   readonly #webhooks: WebhookServer
@@ -93,12 +96,14 @@ export class HttpProxy implements AssignedProxy {
     const listener = {
       request: (route: Route, request: LoggedRequest) => this.#record(route, request),
       waiting: () => this.#onWaiting?.(),
+      healthChecked: () => this.departure.recordHealthCheck(),
       // After a failure, the loop's back-off decides when to try again.
       lost: () => {
         if (this.#loop.failure === '') this.#checkNow()
       },
     }
     this.#haproxy = new Haproxy({ clock, logger, memory, listener }, folderOf(execRoot))
+    this.departure = this.#createDeparture()
     this.#webhooks = new WebhookServer(components)
     this.#outsideHosts = new OutsideHosts(components, () => {
       this.#isStale = true
@@ -216,6 +221,19 @@ export class HttpProxy implements AssignedProxy {
     return trace({ haproxy: this.#haproxy, assignment, endpointsOf: (route) => this.#endpointsOf(route) }, request)
   }
 
+  #createDeparture(): Departure {
+    const { clock, logger } = this.#components
+    return new Departure({
+      clock,
+      logger,
+      replaceProxy: () => {
+        this.#haproxy.retireProcess()
+        return this.assign(this.#assignment)
+      },
+      hasEarlierConnections: () => this.#haproxy.hasEarlierConnections(),
+    })
+  }
+
   #problem(): string {
     const busy = [...this.#haproxy.busyPorts].join(' and ')
     if (this.#loop.failure !== '') return this.#loop.failure
@@ -266,7 +284,7 @@ export class HttpProxy implements AssignedProxy {
     })
     const settings = settingsOf(this.#assignment.services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }
-    await this.#haproxy.apply({ ...this.#assignment, importedProxies, routes })
+    await this.#haproxy.apply({ ...this.#assignment, importedProxies, routes, isLeaving: this.departure.hasBegun })
     await listen(this.#webhooks.server, this.#haproxy.webhookSocket)
     if (this.#dashboard !== undefined) await listen(this.#dashboard, this.#haproxy.dashboardSocket)
   }

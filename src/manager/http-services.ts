@@ -81,6 +81,7 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
     httpsPort: unlessPublished(settings.httpsPort),
     trustedProxies: [...settings.trustedProxies, ...ranges],
     ...(ranges.length > 0 && { onlyImported: { ranges } }),
+    ...(settings.proxyProtocolFrom.length > 0 && { proxyProtocolFrom: { ranges: settings.proxyProtocolFrom } }),
     redirectsToHttps: settings.redirectsToHttps,
     dashboardDomain: view.cluster()?.api?.dashboardDomain || undefined,
   }

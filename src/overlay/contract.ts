@@ -200,6 +200,8 @@ export interface ClusterNetworkState {
   readonly dataPathAddress: string
   /** TCP ports of the node's HTTP proxy. Like published ports, they are closed to internal networks. */
   readonly proxyPorts?: readonly number[]
+  /** Addresses from which the proxy accepts the PROXY protocol. A container that has one cannot call the proxy. */
+  readonly balancers?: readonly string[]
   /** The overlays. */
   readonly networks: readonly NetworkDefinition[]
   /** The subnets of all overlays, also of those that this node does not use. */

@@ -22,6 +22,7 @@ export type AppImage =
   | 'prometheus'
   | 'node-exporter'
   | 'sshd'
+  | 'keepalived'
   | 'postgres-tools'
 
 /** Includes the wait for the builds of other tests. */

@@ -287,6 +287,28 @@ test('settings are checked, and survive "docker swarm update"', async () => {
   await expect('https://blog.test:8443/', /ghost:5 192\.0\.2\.1\n/, ['--header', 'X-Forwarded-For: 192.0.2.1'])
 })
 
+test("a container cannot send the PROXY protocol, even with the balancer's address", async () => {
+  assert.match((await tryEssaim(`http enable --proxy-protocol-from ${worker.address}`)).stderr, /must not name a node/)
+  const flags = '--proxy-protocol-from 203.0.113.7 --proxy-protocol-from 198.18.60.1'
+  assert.match(await essaim(`http enable ${flags}`), /PROXY protocol from: 203.0.113.7, 198.18.60.1/)
+  await expect('http://any.test/.well-known/essaim/health', /^ok/, ['--haproxy-protocol'])
+  const request = String.raw`PROXY TCP4 192.0.2.9 192.0.2.1 1 80\r\nGET /.well-known/essaim/health HTTP/1.0\r\n\r\n`
+  const script = `for node in ${manager.address} ${worker.address}; do { printf '${request}'; sleep 1; } | nc -w 3 $node 80 2>&1; done`
+  await manager.docker('network', 'create', '--driver=overlay', '--attachable', '--subnet=203.0.113.0/24', 'twin')
+  const output = await manager.docker(
+    'run',
+    '--rm',
+    '--network=twin',
+    '--ip=203.0.113.7',
+    'essaim/demo:1',
+    'sh',
+    '-c',
+    script,
+  )
+  await essaim('http enable --proxy-protocol-from=')
+  assert.match(output, /^nc: timed out\nHTTP\S+ 400/)
+})
+
 test('the proxy ends when its node leaves, and when it is turned off', async () => {
   const isClosed = ({ address }: TestHost) =>
     cluster.curl(`http://${address}/`).then(

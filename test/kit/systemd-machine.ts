@@ -42,9 +42,13 @@ export class SystemdMachine {
 
   /** Ends all processes at once, and boots again. */
   async cutPower(): Promise<void> {
+    await this.powerOff()
+    await this.boot()
+  }
+
+  async powerOff(): Promise<void> {
     this.abandon()
     await this.#host?.kill()
-    await this.boot()
   }
 
   /** The machine no longer starts again when it ends. */

@@ -52,7 +52,9 @@ test('without that fault, the same command makes a node that runs containers wit
 })
 
 test('on a public address, a new swarm is encrypted if the kernel can, unless a flag says otherwise', async () => {
-  await machine.run('ip link add public up type veth peer far; ip link set far up; ip address add 198.20.0.1/32 dev public')
+  await machine.run(
+    'ip link add public up type veth peer far; ip link set far up; ip address add 198.20.0.1/32 dev public',
+  )
   const cases = [
     { flags: '--advertise-addr public:2377', kernel: 'true', says: /will be encrypted/, option: 'true' },
     { flags: '--advertise-addr 198.20.0.1 --encrypt=false', kernel: 'true', says: /are not encrypted/, option: '' },

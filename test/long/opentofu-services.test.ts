@@ -44,7 +44,13 @@ async function listUnsettled(images: Readonly<Record<string, string>>): Promise<
 
 test('the plan is empty only for an image with a digest', async () => {
   await m1.docker('service', 'create', '--detach', '--name', 'sample', '--replicas', '0', SHORT)
-  const digest = await m1.docker('service', 'inspect', '--format', '{{.Spec.TaskTemplate.ContainerSpec.Image}}', 'sample')
+  const digest = await m1.docker(
+    'service',
+    'inspect',
+    '--format',
+    '{{.Spec.TaskTemplate.ContainerSpec.Image}}',
+    'sample',
+  )
   assert.match(digest, /@sha256:/)
   assert.deepEqual(await listUnsettled({ short: SHORT, full: FULL, digest }), ['full', 'short'])
 })

@@ -80,6 +80,7 @@ async function enable(ctx: RouteCall<'POST /http/enable'>, { control }: HttpRout
     httpPort: body.HttpPort,
     httpsPort: body.HttpsPort,
     trustedProxies: body.TrustedProxies && { ranges: body.TrustedProxies },
+    proxyProtocolFrom: body.ProxyProtocolFrom && { ranges: body.ProxyProtocolFrom },
     redirectsToHttps: body.RedirectToHttps,
     acme: {
       email: body.Email,
@@ -133,6 +134,7 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
     HttpPort: settings?.httpPort ?? 0,
     HttpsPort: settings?.httpsPort ?? 0,
     TrustedProxies: settings?.trustedProxies ?? [],
+    ProxyProtocolFrom: settings?.proxyProtocolFrom ?? [],
     RedirectToHttps: settings?.redirectsToHttps ?? false,
     Email: acme.email,
     AcmeDirectory: acme.directoryUrl,

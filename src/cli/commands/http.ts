@@ -27,6 +27,9 @@ function parsePort(flag: string, value: OptionValues[string]): number | undefine
   throw invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use a port from 1 to 65535`)
 }
 
+const parseList = (value: unknown): string[] | undefined =>
+  (value as string[] | undefined)?.filter((item) => item !== '')
+
 const enable: CommandSpec = {
   name: 'enable',
   help: 'Start the HTTP ingress on every node, or change its settings',
@@ -34,6 +37,11 @@ const enable: CommandSpec = {
     ...CERTIFICATE_OPTIONS,
     { flags: '--http-port <port>', help: 'Port for HTTP (default 80)' },
     { flags: '--https-port <port>', help: 'Port for HTTPS (default 443)' },
+    {
+      flags: '--proxy-protocol-from <list>',
+      list: true,
+      help: 'Address of a TCP load balancer that sends the PROXY protocol ("" for none)',
+    },
     {
       flags: '--redirect-to-https',
       bool: true,
@@ -51,12 +59,16 @@ const enable: CommandSpec = {
       HttpPort: parsePort('--http-port', options['httpPort']),
       HttpsPort: parsePort('--https-port', options['httpsPort']),
       RedirectToHttps: new Flags(options).flag('redirect-to-https'),
-      TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
+      TrustedProxies: parseList(options['trustedProxy']),
+      ProxyProtocolFrom: parseList(options['proxyProtocolFrom']),
     }
     await cli.client().call('POST /http/enable', { body })
     for (let check = 1; ; check += 1) {
       await sleep(systemClock(), START_PAUSE_MS, cli.signal)
       const state = await readStatus(cli)
+      // An earlier version ignores the field.
+      if (body.ProxyProtocolFrom?.length && !state.ProxyProtocolFrom?.length)
+        throw invalidArgument('bad-option', 'the cluster does not know --proxy-protocol-from: upgrade it first')
       if (check < START_CHECKS && state.Nodes.some(({ Problem }) => Problem === PROXY_NOT_STARTED)) continue
       cli.stdout.write(renderStatus(state))
       return 0
@@ -85,11 +97,12 @@ const status: CommandSpec = {
 
 function renderStatus(state: HttpStatus): string {
   if (!state.Enabled) return 'HTTP ingress: disabled\nStart it with "essaim http enable --email you@example.org".\n'
-  const { Warnings: warnings } = state
+  const { Warnings: warnings, ProxyProtocolFrom: balancers = [] } = state
   return [
     'HTTP ingress: enabled',
     `Ports: ${state.HttpPort} (HTTP), ${state.HttpsPort} (HTTPS)`,
     ...(state.TrustedProxies.length === 0 ? [] : [`Trusted proxies: ${state.TrustedProxies.join(', ')}`]),
+    ...(balancers.length === 0 ? [] : [`PROXY protocol from: ${balancers.join(', ')}`]),
     `Redirect to HTTPS: ${state.RedirectToHttps ? 'for hosts that have a certificate' : 'for routers that take only HTTPS'}`,
     `Nodes: ${state.Nodes.filter(({ Problem }) => Problem === '').length} of ${state.Nodes.length} ready`,
     `Routes: ${state.Routes.length}`,

@@ -59,7 +59,10 @@ const init: CommandSpec = {
     { flags: '--default-addr-pool-mask-length <int>', help: 'Default address pool subnet mask length', default: '24' },
     { flags: '--force-new-cluster', help: 'Force create a new cluster from current state' },
     {
- flags: '--encrypt', bool: true, help: 'Encrypt all overlay networks; the default with --ssh on a public address (Essaim only)' },
+      flags: '--encrypt',
+      bool: true,
+      help: 'Encrypt all overlay networks; the default with --ssh on a public address (Essaim only)',
+    },
     {
       flags: '--ssh <user@host>',
       help: 'Install Essaim on this machine, create the swarm there, and a context here (Essaim only)',

@@ -97,7 +97,12 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
   return 0
 }
 
-async function installAndInit(cli: Cli, machine: SshMachine, given: PackageSource, options: OptionValues): Promise<void> {
+async function installAndInit(
+  cli: Cli,
+  machine: SshMachine,
+  given: PackageSource,
+  options: OptionValues,
+): Promise<void> {
   const source = isGiven(given) ? given : readOwnSource()
   const { address, version } = machine.facts
   const delivery = version === '' || isGiven(given) ? toDelivery(source, machine) : undefined
@@ -234,5 +239,6 @@ async function chooseDelivery(
 
 function warnIfExposed(cli: Cli, spec: SwarmObject['Spec'], nodes: readonly NodeObject[]): void {
   if (spec.EncryptionConfig.EncryptOverlays === true) return
-  for (const warning of warnOfPlainOverlays(nodes.map(({ Status }) => Status.Addr ?? ''))) cli.stderr.write(`${warning}\n`)
+  for (const warning of warnOfPlainOverlays(nodes.map(({ Status }) => Status.Addr ?? '')))
+    cli.stderr.write(`${warning}\n`)
 }

@@ -1,6 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../shared/api-types/swarm.ts'
 import type { Scheme } from '../../shared/http-routes/index.ts'
+import { HEALTH_BACKEND, HEALTH_PATH, healthBackend, proxyProtocolRules } from './balancers.ts'
 import { forwardingHeaders, type TrustedProxies } from './clients.ts'
 import {
   ambiguityRules,
@@ -22,6 +23,9 @@ export interface Listeners extends TrustedProxies {
   readonly hasIpv6: boolean
   readonly redirectsToHttps: boolean
   readonly dashboardDomain?: string | undefined
+  readonly proxyProtocolFrom?: readonly string[] | undefined
+  /** Whether the health address fails. */
+  readonly isLeaving?: boolean
 }
 
 export const CERTIFICATE_LIST = '../certificates.list'
@@ -67,6 +71,7 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
       ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
       NOT_FOUND,
     ]),
+    ...healthBackend(listeners.isLeaving === true),
     'backend webhooks',
     // The path is a secret.
     'http-request set-log-level silent',
@@ -92,6 +97,7 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
   return [
     'log ring@requests len 2048 local0',
     `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key)]%HPO'`,
+    ...proxyProtocolRules(listeners.proxyProtocolFrom ?? []),
     // Converting the address to text is slow, so it is done once for each connection.
     'tcp-request session set-var(sess.peer) src,concat()',
     // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
@@ -108,7 +114,9 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request set-var(txn.route) str(webhooks) if webhook',
-    'http-request allow if webhook',
+    `acl health path -m str ${HEALTH_PATH}`,
+    `http-request set-var(txn.route) str(${HEALTH_BACKEND}) if health`,
+    'http-request allow if webhook || health',
     ...READ_LOOSELY,
     ...ambiguityRules(routes, scheme),
     ...chooseDashboard(listeners),
@@ -120,7 +128,7 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
 function chooseDashboard({ dashboardDomain }: Listeners): readonly string[] {
   if (dashboardDomain === undefined) return []
   return [
-    `use_backend dashboard if ${matches(ROUTED_HOST, 'str', dashboardDomain)} !{ var(txn.route) -m str webhooks }`,
+    `use_backend dashboard if ${matches(ROUTED_HOST, 'str', dashboardDomain)} !{ var(txn.route) -m str webhooks ${HEALTH_BACKEND} }`,
   ]
 }
 
@@ -158,6 +166,7 @@ function redirectCertified({ redirectsToHttps, ports }: Listeners): readonly str
     // A trusted proxy may have received the request over HTTPS. A redirect would then never end.
     '{ req.hdr(x-forwarded-proto) -m str http }',
     `!{ path -m beg ${CHALLENGE_PATH} ${WEBHOOK_PATH} }`,
+    `!{ path -m str ${HEALTH_PATH} }`,
   ]
   return [
     isCertified(`^,${CERTIFIED}`),

@@ -35,6 +35,8 @@ export interface ProxyState {
   readonly routes: readonly Omit<WantedRoute, 'profile'>[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
+  /** Whether the health address fails. */
+  readonly isLeaving: boolean
 }
 
 export interface HaproxyComponents {
@@ -64,6 +66,7 @@ export class Haproxy {
   readonly #launcher: Launcher
   readonly #quarantine = new Quarantine()
   #current: HaproxyProcess | undefined
+  #retired: HaproxyProcess | undefined
   /** Earlier processes that still have connections. */
   readonly #replaced = new Set<HaproxyProcess>()
   /** The file of each certificate. '' if OpenSSL refuses it. */
@@ -95,6 +98,17 @@ export class Haproxy {
       return false
     })
     if (!isChanged) await this.#replace(state)
+  }
+
+  /** Makes the next `apply` start a new process. */
+  retireProcess(): void {
+    this.#retired = this.#current
+  }
+
+  /** Returns whether a replaced process still has clients. */
+  async hasEarlierConnections(): Promise<boolean> {
+    const counts = await Promise.all([...this.#replaced].map((process) => process.connections().catch(() => 0)))
+    return counts.some((count) => count > 0)
   }
 
   /** Frees unused resources. Returns true if `apply` is due: the process is lost, or a busy port is free now. */
@@ -159,7 +173,7 @@ export class Haproxy {
   /** Applies the state to the running process. Returns false if a new process is needed. */
   async #change(state: ProxyState): Promise<boolean> {
     const process = this.#current
-    if (process?.isConnected !== true) return false
+    if (process?.isConnected !== true || process === this.#retired) return false
     const next = planChange(process.layout, this.#wanted(state))
     if (next === undefined) return false
     await process.change(next)
@@ -197,7 +211,7 @@ export class Haproxy {
     )
   }
 
-  #wanted({ listeners, importedProxies, routes, certificates, challenges }: ProxyState): Wanted {
+  #wanted({ listeners, importedProxies, routes, certificates, challenges, isLeaving }: ProxyState): Wanted {
     const { httpPort, httpsPort, trustedProxies, onlyImported, redirectsToHttps, dashboardDomain } = listeners
     for (const port of this.busyPorts) if (port !== httpPort && port !== httpsPort) this.busyPorts.delete(port)
     const usable = (port: number): number => (this.busyPorts.has(port) ? 0 : port)
@@ -210,6 +224,8 @@ export class Haproxy {
         importedProxies,
         redirectsToHttps,
         dashboardDomain,
+        proxyProtocolFrom: listeners.proxyProtocolFrom?.ranges,
+        isLeaving,
         hasIpv6: existsSync('/proc/net/if_inet6'),
       },
       routes: this.#quarantine.filter(routes.map((each) => ({ ...each, profile: toProfile(each.route) }))),

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { internalError } from '../../shared/base/errors.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
+import { HEALTH_BACKEND } from './balancers.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
 import { HANDOVER_SERVER, SAMPLES_PER_SECOND, SAFE_METHODS } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'
@@ -29,6 +30,8 @@ export interface ProcessListener {
   request(route: Route, request: LoggedRequest): void
   /** A request has started to wait for a task. */
   waiting(): void
+  /** Somebody has called the node's health address. */
+  healthChecked(): void
   /** The process has ended, or does not answer. */
   lost(): void
 }
@@ -209,6 +212,7 @@ export class HaproxyProcess {
     if (line === WAITING_LINE) listener.waiting()
     const [, backend = '', rate, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
     const [client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
+    if (backend === HEALTH_BACKEND) listener.healthChecked()
     const route = this.#routes.get(backend)
     if (route === undefined) return
     const weight = Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND)

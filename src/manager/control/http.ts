@@ -31,6 +31,7 @@ import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import { warnOfAllowedNodes, warnOfTrustedNodes } from './node-ranges.ts'
 import type { ControlParts } from './parts.ts'
+import { parseProxySenders, warnOfSendingNodes } from './proxy-protocol.ts'
 import { badField } from './refusals.ts'
 
 /** The defaults apply only to a cluster that has never had settings, so an upgrade changes no running site. */
@@ -52,7 +53,7 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
           const command = 'docker network create --driver overlay --ingress ingress'
           throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
         }
-        const http = changed(httpSettings(cluster), request)
+        const http = changed(view, request)
         if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
         view.update('cluster', { ...cluster, http })
       })
@@ -95,7 +96,8 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
 
 const listImports = (view: ReadView) => importedItems(declaredHttpServices(view))
 
-function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
+function changed(view: ReadView, request: UpdateHttpRequest): HttpSettings {
+  const current = httpSettings(view.cluster())
   const { enabled, httpPort = current.httpPort, httpsPort = current.httpsPort } = request
   for (const [field, port] of Object.entries({ HttpPort: httpPort, HttpsPort: httpsPort })) {
     if (port < 1 || port > 65_535) throw badField(field, `${field} must be from 1 to 65535, not ${port}`)
@@ -111,7 +113,9 @@ function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSetting
     revision: (current.acme?.revision ?? 0) + 1,
   })
   const { redirectsToHttps = current.redirectsToHttps } = request
-  return { ...current, enabled, httpPort, httpsPort, trustedProxies, redirectsToHttps, acme }
+  const senders = request.proxyProtocolFrom?.ranges
+  const proxyProtocolFrom = senders ? parseProxySenders(view, senders) : current.proxyProtocolFrom
+  return { ...current, enabled, httpPort, httpsPort, trustedProxies, proxyProtocolFrom, redirectsToHttps, acme }
 }
 
 function toState(view: ReadView, dateMs: number): HttpState {
@@ -127,6 +131,7 @@ function toState(view: ReadView, dateMs: number): HttpState {
     warnings: [
       ...taken,
       ...warnOfTrustedNodes(view),
+      ...warnOfSendingNodes(view),
       ...[...view.list('service')].flatMap((service) => specWarnings(view, service)),
     ],
   }

@@ -10,7 +10,7 @@ import type { ReadView } from '../store/contract.ts'
 type Address = ipaddr.IPv4 | ipaddr.IPv6
 
 export function warnOfAllowedNodes(view: ReadView, routes: readonly Route[]): readonly string[] {
-  const nodes = listNodeAddresses(view)
+  const nodes = listBorrowedAddresses(view)
   const warnings = routes.flatMap(({ source, middlewares }) => {
     // With a strategy, the list applies to a header, which only trusted proxies may set.
     const lists = middlewares
@@ -24,7 +24,7 @@ export function warnOfAllowedNodes(view: ReadView, routes: readonly Route[]): re
 }
 
 export function warnOfTrustedNodes(view: ReadView): readonly string[] {
-  const nodes = listNodeAddresses(view)
+  const nodes = listBorrowedAddresses(view)
   return (httpListeners(view)?.trustedProxies ?? [])
     .filter((range) => containsAny(range, nodes))
     .map(
@@ -33,9 +33,16 @@ export function warnOfTrustedNodes(view: ReadView): readonly string[] {
     )
 }
 
+export function isNodeAddress(view: ReadView, address: string): boolean {
+  return containsAny(address, listNodeAddresses(view))
+}
+
 /** Returns none for a single node, whose proxy sees the containers' own addresses. */
+function listBorrowedAddresses(view: ReadView): readonly Address[] {
+  return view.count('node') < 2 ? [] : listNodeAddresses(view)
+}
+
 function listNodeAddresses(view: ReadView): readonly Address[] {
-  if (view.count('node') < 2) return []
   return [...view.list('node')]
     .flatMap(({ status, description }) => [status?.address ?? '', description?.dataPathAddress ?? ''])
     .filter((text) => ipaddr.isValid(text))

@@ -49,6 +49,8 @@ export interface HostRulesInput extends PublishedPorts, HiddenSources, SteeringI
   readonly vteps: readonly string[]
   /** The nodes' addresses on the ingress network. */
   readonly gateways?: readonly string[]
+  /** Addresses from which the HTTP proxy accepts the PROXY protocol. */
+  readonly balancers?: readonly string[]
   /** VNIs of encrypted networks. Their packets must pass through WireGuard. */
   readonly encryptedVnis: readonly number[]
   readonly neighbourTableSize: number
@@ -158,7 +160,7 @@ function encryptedOnly({ vxlanPort, encryptedVnis }: HostRulesInput, by: 'iifnam
 
 /** Returns the rules for packets to the host's own addresses. */
 function inputRules(
-  { vxlanPort, mesh }: HostRulesInput,
+  { vxlanPort, mesh, balancers = [] }: HostRulesInput,
   ingress: readonly string[],
   { family: ip }: FamilyWords,
 ): readonly string[] {
@@ -175,6 +177,8 @@ function inputRules(
     // Broadcast and multicast addresses are not local, but UDP servers of the host receive such datagrams.
     `iifname @e_internal meta l4proto udp iifname . ${ip} daddr != @e_internal_gateways drop`,
     'iifname @e_internal meta l4proto . th dport @e_relayed drop',
+    // A container may have the address of a load balancer, and could then claim any visitor's address.
+    ...balancers.map((address) => `iifname @e_ours ${ip} saddr ${address} meta l4proto . th dport @e_relayed drop`),
     // Otherwise a connection to a port of the mesh would wait in the queue of the socket that holds the port.
     'meta l4proto . th dport vmap @e_mesh_ports',
     ...(mesh.some((port) => port.hostAddress) ? ['meta l4proto . ip daddr . th dport vmap @e_mesh_ports_addr'] : []),

@@ -79,7 +79,9 @@ type Command = readonly [program: string, ...args: string[]]
  */
 function bwrapWithoutProfile(): Command {
   const profiles = unlessErrno(['ENOENT', 'EACCES'], () => readFileSync(APPARMOR_PROFILES, 'utf8')) ?? ''
-  return profiles.split('\n').includes('bwrap (enforce)') ? ['aa-exec', '--profile=unconfined', '--', 'bwrap'] : ['bwrap']
+  return profiles.split('\n').includes('bwrap (enforce)')
+    ? ['aa-exec', '--profile=unconfined', '--', 'bwrap']
+    : ['bwrap']
 }
 
 /**
@@ -89,10 +91,7 @@ function bwrapWithoutProfile(): Command {
  * bubblewrap mounts everything with `nodev` and `nosuid`, and sets `no_new_privs`. There is no /dev and no /proc: through
  * both, a link in a volume could make the program change the mode of a file of the host.
  */
-export function sandboxCommand({
-  mounts,
-  capabilities,
-}: Pick<ConfinedRequest, 'mounts' | 'capabilities'>): Command {
+export function sandboxCommand({ mounts, capabilities }: Pick<ConfinedRequest, 'mounts' | 'capabilities'>): Command {
   const system = SYSTEM_FOLDERS.filter((path) => existsSync(path)).flatMap((path) =>
     lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
   )

@@ -16,6 +16,9 @@ export const OLDEST_LEVEL = 7
 /** Needed for the causes of tasks, updates and releases, and `ReleaseStep.lost_dependency`, which an earlier build drops. */
 export const CAUSES_LEVEL = 8
 
+/** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
+export const PROXY_PROTOCOL_LEVEL = 8
+
 /** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
 export const PORT_ADDRESS_LEVEL = 6
 

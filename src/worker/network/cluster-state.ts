@@ -33,6 +33,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     sequence: 0,
     ...facts,
     ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
+    ...(listeners?.proxyProtocolFrom && { balancers: listeners.proxyProtocolFrom.ranges }),
     networks: overlays.map(definition),
     overlaySubnets: [...items.overlaySubnets.values()].flatMap(({ subnets }) => subnets),
     ...(templates.length > 0 && { templates: templates.map(template) }),

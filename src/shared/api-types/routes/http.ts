@@ -21,6 +21,8 @@ export const HttpEnableRequest = z.object({
   HttpsPort: z.optional(INTEGER),
   /** Subnets of proxies whose X-Forwarded-* headers are kept. */
   TrustedProxies: z.optional(TEXTS),
+  /** Addresses of load balancers, which must begin each connection with a header of the PROXY protocol. */
+  ProxyProtocolFrom: z.optional(TEXTS),
   /** Redirects plain requests for hosts that have a certificate; true at first. */
   RedirectToHttps: z.optional(FLAG),
   /** The contact address for the certificate authority. */
@@ -99,6 +101,8 @@ export type DomainCertificate = Infer<typeof DomainCertificate>
 
 export const HttpStatus = z.object({
   ...z.required(HttpEnableRequest).shape,
+  /** Absent in earlier versions. */
+  ProxyProtocolFrom: z.optional(TEXTS),
   Enabled: FLAG,
   Nodes: z.array(z.object({ ID: TEXT, Hostname: TEXT, Problem: TEXT })),
   Routes: z.array(HttpRoute),

@@ -24,3 +24,22 @@ test('an allow list or a trusted proxy that covers a node gets a warning', async
     assert.equal(warnings.join().includes(range), coversNode, `the trusted proxy ${range}`)
   }
 })
+
+test('the PROXY protocol is accepted only from single addresses that are no nodes', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const update = (ranges?: string[]) => {
+    const request = UpdateHttpRequest.create({ enabled: true, proxyProtocolFrom: ranges && { ranges } })
+    return scene.ask<HttpState>(ControlService.updateHttp, request)
+  }
+  const { settings } = await update(['203.0.113.7', '::ffff:203.0.113.7', '2001:DB8:0::1'])
+  assert.deepEqual(settings?.proxyProtocolFrom, ['203.0.113.7', '2001:db8::1'])
+  await scene.write((view) => {
+    const node = view.get('node', scene.cluster.workers[0]!.nodeId)!
+    view.update('node', { ...node, status: { ...node.status!, address: '203.0.113.7' } })
+  })
+  assert.match((await update()).warnings.join(), /names a node/)
+  for (const text of ['203.0.113.7', '::ffff:203.0.113.7', '127.0.0.1', '::', '10.0.0.0/24', 'fe80::1%eth0', 'lb', '1'])
+    await assert.rejects(update([text]), /ProxyProtocolFrom must/, text)
+  assert.deepEqual((await update([])).settings?.proxyProtocolFrom, [])
+})
