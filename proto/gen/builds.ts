@@ -86,6 +86,7 @@ export interface ImageResult {
     | { readonly $case: "built"; readonly value: ImageBuild }
     | { readonly $case: "error"; readonly value: string }
     | { readonly $case: "delivered"; readonly value: boolean }
+    | { readonly $case: "noSpace"; readonly value: string }
     | undefined;
 }
 
@@ -107,6 +108,9 @@ export interface KeptImages {
   readonly runners: { [key: string]: KeptImages_Nodes };
   /** Those of the deployers who have built for a kept release. */
   readonly uploadScopes: readonly string[];
+  /** The digests of the images and of the uploaded trees that only old releases need, the oldest first. */
+  readonly spareImages: readonly string[];
+  readonly spareTrees: readonly string[];
 }
 
 export interface KeptImages_WorkersEntry {
@@ -732,6 +736,9 @@ export const ImageResult = {
       case "delivered":
         writer.uint32(720).bool(message.result.value);
         break;
+      case "noSpace":
+        writer.uint32(730).string(message.result.value);
+        break;
     }
     return writer;
   },
@@ -778,6 +785,13 @@ export const ImageResult = {
 
           message.result = { $case: "delivered", value: reader.bool() };
           continue;
+        case 91:
+          if (tag !== 730) {
+            break;
+          }
+
+          message.result = { $case: "noSpace", value: reader.string() };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -803,6 +817,9 @@ export const ImageResult = {
     if (object.result?.$case === "delivered" && object.result?.value !== undefined && object.result?.value !== null) {
       message.result = { $case: "delivered", value: object.result.value };
     }
+    if (object.result?.$case === "noSpace" && object.result?.value !== undefined && object.result?.value !== null) {
+      message.result = { $case: "noSpace", value: object.result.value };
+    }
     return message;
   },
 };
@@ -818,6 +835,8 @@ function createBaseKeptImages(): KeptImages {
     workers: {},
     runners: {},
     uploadScopes: [],
+    spareImages: [],
+    spareTrees: [],
   };
 }
 
@@ -849,6 +868,12 @@ export const KeptImages = {
     });
     for (const v of message.uploadScopes) {
       writer.uint32(722).string(v!);
+    }
+    for (const v of message.spareImages) {
+      writer.uint32(730).string(v!);
+    }
+    for (const v of message.spareTrees) {
+      writer.uint32(738).string(v!);
     }
     return writer;
   },
@@ -929,6 +954,20 @@ export const KeptImages = {
 
           message.uploadScopes.push(reader.string());
           continue;
+        case 91:
+          if (tag !== 730) {
+            break;
+          }
+
+          message.spareImages.push(reader.string());
+          continue;
+        case 92:
+          if (tag !== 738) {
+            break;
+          }
+
+          message.spareTrees.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -968,6 +1007,8 @@ export const KeptImages = {
       {},
     );
     message.uploadScopes = object.uploadScopes?.map((e) => e) || [];
+    message.spareImages = object.spareImages?.map((e) => e) || [];
+    message.spareTrees = object.spareTrees?.map((e) => e) || [];
     return message;
   },
 };

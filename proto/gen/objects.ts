@@ -1152,6 +1152,8 @@ export interface ReleaseImages {
   readonly ended: boolean;
   /** Why it has failed. */
   readonly error: string;
+  /** A full disk is to blame. */
+  readonly lacksSpace?: boolean | undefined;
 }
 
 export interface ImageBuild {
@@ -1173,7 +1175,11 @@ export interface ImageBuild {
   /** The versions of the base images, by their names in the Dockerfile. */
   readonly bases: { [key: string]: string };
   /** The id of the deployer whose files, base images and secrets it gets; "" for an admin. Absent in old builds. */
-  readonly author?: string | undefined;
+  readonly author?:
+    | string
+    | undefined;
+  /** The image has yielded on all nodes, so no release can use it again. */
+  readonly lost?: boolean | undefined;
 }
 
 export interface ImageBuild_BasesEntry {
@@ -9402,7 +9408,7 @@ export const BuildSpec_RegistryAuthEntry = {
 };
 
 function createBaseReleaseImages(): ReleaseImages {
-  return { id: "", meta: undefined, stack: "", builds: [], ended: false, error: "" };
+  return { id: "", meta: undefined, stack: "", builds: [], ended: false, error: "", lacksSpace: undefined };
 }
 
 export const ReleaseImages = {
@@ -9424,6 +9430,9 @@ export const ReleaseImages = {
     }
     if (message.error !== "") {
       writer.uint32(50).string(message.error);
+    }
+    if (message.lacksSpace !== undefined) {
+      writer.uint32(720).bool(message.lacksSpace);
     }
     return writer;
   },
@@ -9477,6 +9486,13 @@ export const ReleaseImages = {
 
           message.error = reader.string();
           continue;
+        case 90:
+          if (tag !== 720) {
+            break;
+          }
+
+          message.lacksSpace = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9497,6 +9513,7 @@ export const ReleaseImages = {
     message.builds = object.builds?.map((e) => ImageBuild.fromPartial(e)) || [];
     message.ended = object.ended ?? false;
     message.error = object.error ?? "";
+    message.lacksSpace = object.lacksSpace ?? undefined;
     return message;
   },
 };
@@ -9512,6 +9529,7 @@ function createBaseImageBuild(): ImageBuild {
     image: "",
     bases: {},
     author: undefined,
+    lost: undefined,
   };
 }
 
@@ -9543,6 +9561,9 @@ export const ImageBuild = {
     });
     if (message.author !== undefined) {
       writer.uint32(722).string(message.author);
+    }
+    if (message.lost !== undefined) {
+      writer.uint32(728).bool(message.lost);
     }
     return writer;
   },
@@ -9620,6 +9641,13 @@ export const ImageBuild = {
 
           message.author = reader.string();
           continue;
+        case 91:
+          if (tag !== 728) {
+            break;
+          }
+
+          message.lost = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9648,6 +9676,7 @@ export const ImageBuild = {
       return acc;
     }, {});
     message.author = object.author ?? undefined;
+    message.lost = object.lost ?? undefined;
     return message;
   },
 };

@@ -99,9 +99,10 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
     attachments,
     ...later.engineHooks,
   })
-  const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots })
-  const buildkit = local.createBuildkit(basics, { machine, builder })
   const collection = local.createCollection(basics, { engine, images })
+  const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots, disk: collection })
+  collection.register('build-caches', builder.spareCaches)
+  const buildkit = local.createBuildkit(basics, { machine, builder })
   const disk = local.createDiskWatch(basics, { machine, bus, describe })
   const proxy = cluster.createProxy(basics, { node, engine, plane, images, describe })
 

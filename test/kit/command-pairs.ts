@@ -57,6 +57,8 @@ const UNSTABLE: readonly (readonly [RegExp, string])[] = [
   [/^SRun /gm, 'Run '],
   // essaim leaves out this prefix of dockerd's errors.
   [/rpc error: code = \w+ desc = /g, ''],
+  // Only essaim's `system df` accounts for the whole disk.
+  [/\nOn this node's disk, [^]*/g, ''],
   // Go's template errors contain the name of a Go type.
   [/(can't evaluate field \w+) in type \S+$/gm, '$1'],
   // Notices about docker's builder, and the daemon's name.

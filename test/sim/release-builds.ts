@@ -109,7 +109,7 @@ export class SimBuilds {
       proofs: { require: ignore },
       trees: { bringTo: ignore },
       logs: { append: () => undefined, spread: () => undefined, copy: ignore },
-      onWorkEnded: () => undefined,
+      onNeedsChanged: () => undefined,
     }
     return parts as unknown as ImageParts
   }

@@ -2,7 +2,7 @@
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { usageTotals, type DiskUsageReply, type UsageTotals } from '../../shared/api-types/disk-usage.ts'
 import type { ImageSummary } from '../../shared/api-types/images.ts'
-import type { BuildCacheRecord, PointUsage } from '../../shared/api-types/system.ts'
+import type { BuildCacheRecord, NodeDiskUsage, PointUsage } from '../../shared/api-types/system.ts'
 import type { Volume } from '../../shared/api-types/volumes.ts'
 import { humanDuration } from '../../shared/base/units.ts'
 import { cutId, ellipsis, formatImage } from '../output/container-rows.ts'
@@ -18,7 +18,7 @@ export function renderTotals(usage: DiskUsageReply, format: string | undefined):
     { type: 'Build Cache', ...buildCache },
     ...(usage.RestorePoints ? [{ type: 'Restore Points', ...sumPoints(usage.RestorePoints) }] : []),
   ]
-  return renderListing(rows, {
+  const table = renderListing(rows, {
     fields: {
       Type: ['TYPE', ({ type }) => type],
       TotalCount: ['TOTAL', ({ TotalCount }) => String(TotalCount)],
@@ -33,6 +33,21 @@ export function renderTotals(usage: DiskUsageReply, format: string | undefined):
     columns: '{{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}\t{{.Reclaimable}}',
     format,
   })
+  if (format || !usage.Disk) return table
+  const listedBytes = rows.reduce((sum, { TotalSize }) => sum + TotalSize, 0)
+  return `${table}\n${renderDisk(usage.Disk, listedBytes)}`
+}
+
+/** The table can have more than the disk, because of sparse files, shared blocks and volumes on other disks. */
+function renderDisk({ Size, Used, Logs, State }: NodeDiskUsage, listedBytes: number): string {
+  const parts = [
+    ['listed above', listedBytes],
+    ['logs', Logs],
+    ['cluster state and metrics', State],
+    ['other files', Math.max(0, Used - listedBytes - Logs - State)],
+  ] as const
+  const lines = parts.map(([name, bytes]) => `  ${humanSize(bytes).padEnd(10)}${name}\n`)
+  return `On this node's disk, ${humanSize(Used)} of ${humanSize(Size)} are in use:\n${lines.join('')}`
 }
 
 export function renderDetails(

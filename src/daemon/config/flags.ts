@@ -86,7 +86,7 @@ export const FLAGS: readonly DaemonFlag[] = [
     name: 'collect-at',
     kind: 'number',
     value: 'percent',
-    help: 'Disk usage in percent at which old task containers and unused images are removed; 0: never (default 85)',
+    help: 'Disk usage in percent at which ended tasks, build caches and the images of old releases are removed; 0: never (default 85)',
     disposition: implemented,
   },
   {

@@ -30,7 +30,6 @@ import { hasCode } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Buildkit } from '../../engine/build/buildkit/index.ts'
 import type { Builder } from '../../engine/build/contract.ts'
-import type { DiskUsage } from '../../shared/api-types/system.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
@@ -53,6 +52,7 @@ import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../shared/api-types/containers.ts'
 import type { ImageConfig } from '../../shared/api-types/images.ts'
 import { forwardRoute, runRoutes } from '../../api/routes/runs.ts'
+import { measureDiskUsage } from '../disk/usage.ts'
 import {
   encryptionWarnings,
   readBuildFacts,
@@ -276,34 +276,13 @@ export function systemDeps(parts: RouteParts): SystemDeps {
         nowMs: () => clock.wallMs(),
       }),
     version: async () => versionReply(version, hostInfo, build, await tools(), configuration().experimental),
-    diskUsage: (types) => diskUsage(parts, types),
+    diskUsage: (types) => measureDiskUsage({ ...parts, dataRoot: parts.configuration().dataRoot }, types),
     login: (auth, signal) => images.login(auth, signal),
     subscribe: (listener) => bus.subscribe(listener),
     watchTasks: (signal) => (swarm.status().manager ? watchTasks({ clock, control }, signal) : undefined),
     history: (sinceMs) => bus.history(sinceMs),
     swarmHeaders: () => ({ Swarm: swarmHeader(swarm), ...managerHeaders(swarm) }),
     now: () => clock.wallMs(),
-  }
-}
-
-async function diskUsage(
-  { builder, engine, images, volumes, points }: RouteParts,
-  types: ReadonlySet<string>,
-): Promise<DiskUsage> {
-  const [containers, used, cache] = await Promise.all([
-    types.has('container') ? engine.list({ all: true, size: true, filters: NO_FILTERS }) : [],
-    types.has('volume') ? volumes.usage() : [],
-    types.has('build-cache') ? builder.cache() : [],
-  ])
-  const kept = types.has('volume') ? points.space.listUsage() : []
-  return {
-    ...(kept.length > 0 && { RestorePoints: kept }),
-    LayersSize: types.has('image') ? images.layersSize() : 0,
-    Images: types.has('image') ? images.list({ filters: NO_FILTERS, sharedSize: true, containerCount: true }) : [],
-    Containers: containers,
-    Volumes: used,
-    BuildCache: cache,
-    BuilderSize: cache.reduce((sum, { Shared, Size }) => sum + (Shared ? 0 : Size), 0),
   }
 }
 

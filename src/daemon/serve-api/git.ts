@@ -12,6 +12,7 @@ import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
 import { programFile } from '../paths.ts'
 import type { AuditLog } from '../users/audit.ts'
+import { roomOn } from '../../shared/base/disk-reserve.ts'
 import { createAdminDeps, type RouteParts } from './api-routes.ts'
 
 interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
@@ -47,10 +48,7 @@ async function follow(basics: Basics, needs: GitNeeds, signal: AbortSignal): Pro
 }
 
 async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): Promise<Followers> {
-  const [{ Followers }, { roomOn }] = await Promise.all([
-    import('../../stacks/git/index.ts'),
-    import('../../stacks/images/limits.ts'),
-  ])
+  const { Followers } = await import('../../stacks/git/index.ts')
   return await Followers.create({
     clock,
     control: needs.control,

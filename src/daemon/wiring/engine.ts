@@ -1,4 +1,5 @@
 /** Creates the parts that run the node's own containers. They work without a swarm. */
+import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { Buildkit } from '../../engine/build/buildkit/index.ts'
@@ -11,7 +12,8 @@ import { createImages } from '../../runtime/image/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
 import { Volumes } from '../../runtime/volume/index.ts'
 import { engineSettings, networkSettings, registryOptions } from '../config/part-settings.ts'
-import { DiskCollection, percentInUse } from '../disk/collection.ts'
+import { DiskCollection } from '../disk/collection.ts'
+import { registerSpareImages } from '../disk/spare-images.ts'
 import { DiskWatch, diskSpace } from '../disk/watch.ts'
 import type { EventBus } from '../events/event-bus.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -147,11 +149,12 @@ export function createCollection(
   { configuration, clock, logger }: Basics,
   needs: { engine: ContainerEngine; images: NodeImages },
 ): DiskCollection {
-  const usage = (): ReturnType<typeof percentInUse> => percentInUse(configuration.dataRoot)
-  return new DiskCollection(
-    { ...needs, usage, clock, logger: logger.child({ part: 'collection' }) },
-    configuration.collectAt,
-  )
+  const { dataRoot, collectAt } = configuration
+  const measure = () => statfsSync(dataRoot)
+  const settle = () => needs.images.settleDeletions()
+  const collection = new DiskCollection({ measure, settle, clock, logger: logger.child({ part: 'collection' }) }, collectAt)
+  registerSpareImages(collection, { ...needs, clock })
+  return collection
 }
 
 export function createDiskWatch(

@@ -5,6 +5,7 @@ import { logRoutes } from '../../api/routes/logs.ts'
 import type { ContainerEngine, TaskLog } from '../../engine/contract.ts'
 import { LogArchive, LogJobs, type ClusterLogs } from '../../monitoring/history/logs/index.ts'
 import type { Peers } from '../../shared/peer/index.ts'
+import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { programFile } from '../paths.ts'
 
@@ -16,9 +17,16 @@ export interface LogPart extends NodePart {
   cluster(): Promise<ClusterLogs>
 }
 
+interface LogNeeds {
+  readonly control: ControlClient
+  readonly peers: Peers
+  readonly engine: ContainerEngine
+  readonly collection: DiskCollection
+}
+
 export function createLogPart(
   { clock, configuration, logger }: Basics,
-  { control, peers, engine }: { control: ControlClient; peers: Peers; engine: ContainerEngine },
+  { control, peers, engine, collection }: LogNeeds,
 ): LogPart {
   const jobs = new LogJobs(programFile('log-job.js', '../monitoring/history/logs/process.ts'))
   const folder = join(configuration.dataRoot, 'log-archive')
@@ -26,6 +34,7 @@ export function createLogPart(
     { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
     { folder, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
   )
+  collection.register('old-logs', { yieldOne: ({ lackingBytes }) => archive.shrink(lackingBytes).then(() => false) })
   const node = { clock, jobs, folder, taskLogs: () => engine.taskLogs() }
   const loadNode = () => import('../../monitoring/history/logs/node-search.ts')
   peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))

@@ -48,9 +48,9 @@ export function createReleaseImagesPart(
     names: createImageNames(images, otherNodes({ peers, swarm, clock })),
     nodeId: () => swarm.identity()?.nodeId ?? '',
     blobSources: createBlobSources(peers, clock),
-    withRoom: (work) => collection.withRoom(work),
+    disk: collection,
     isolatedNetwork: () => networkChanges.run(() => ensureBuildNetwork(plane)),
-    onWorkEnded: () => keeping.kick(),
+    onNeedsChanged: () => keeping.kick(),
   }
   let loaded: Promise<ReleaseImageWork> | undefined
   const load: Load = () =>
@@ -59,12 +59,15 @@ export function createReleaseImagesPart(
     ))
   const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
+  const hasFiles = (): boolean => existsSync(join(dataRoot, 'build', 'files'))
+  collection.register('uploads', { yieldOne: async () => hasFiles() && (await load()).store.yieldOne() })
+  collection.register('build-caches', { yieldOne: async () => hasFiles() && (await load()).images.removeOldestStage() })
   const upload: Upload = async (tree, pack) => (await load()).trees.upload(tree, pack)
   return {
     upload,
     workerFeature: () => ({
       async leave() {
-        if (existsSync(join(dataRoot, 'build', 'files')) || readKept(dataRoot).length > 0)
+        if (hasFiles() || readKept(dataRoot).length > 0)
           await (await load()).images.leave()
       },
     }),

@@ -1,9 +1,9 @@
 /** Connects src/data/points to the agent, the pool, and the other users of the disk. */
+import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { VolumeReport, VolumesService } from '../../../proto/gen/volumes.ts'
 import { RestorePoints } from '../../data/points/index.ts'
 import type { Replicator } from '../../data/replication/index.ts'
-import type { createBuilder } from '../../engine/build/index.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
@@ -19,11 +19,7 @@ interface Needs {
   readonly volumes: Volumes
   readonly replicator: Replicator
   readonly collection: DiskCollection
-  readonly builder: Pick<ReturnType<typeof createBuilder>, 'prune'>
 }
-
-/** A release may still need younger build steps. */
-const CACHE_MIN_AGE_MS = 10 * 60_000
 
 export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { readonly points: RestorePoints } {
   const { clock, logger, configuration } = basics
@@ -42,10 +38,11 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
     assigned: () => [...(worker?.assigned()?.volumes.values() ?? [])],
     report: (points, signal) => callManager(node, VolumesService.report, { ...VolumeReport.create(), points }, signal),
     measureDisk: () => diskSpace(join(configuration.dataRoot, 'volumes')),
-    freeCaches: () => freeCaches(basics, needs),
+    freeCaches: (bytes) => freeCaches(basics, needs, bytes),
+    measureCaches: async () => (isOnDataRoot(basics) ? await collection.measureSpare() : 0),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
-  collection.setLastResort(() => points.space.yieldOne())
+  collection.register('restore-points', { yieldOne: async () => isOnDataRoot(basics) && (await points.space.yieldOne()) })
   return {
     points,
     start: () => points.start(),
@@ -64,17 +61,17 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
   }
 }
 
+/** If the volumes have a disk of their own, points and caches gain nothing from each other's deletion. */
+function isOnDataRoot({ configuration: { dataRoot } }: Basics): boolean {
+  return statSync(join(dataRoot, 'volumes')).dev === statSync(dataRoot).dev
+}
+
 /** Never rejects: on a full disk this may fail, and points must yield all the same. */
-async function freeCaches(
-  { clock, logger, configuration }: Basics,
-  { builder, collection, volumes }: Needs,
-): Promise<void> {
+async function freeCaches(basics: Basics, { collection, volumes }: Needs, bytes: number): Promise<void> {
   try {
     await volumes.cluster.purge(Infinity)
-    if (configuration.collectAt === 0) return
-    await builder.prune({ all: false, keepBytes: 0, ids: [], untilMs: clock.wallMs() - CACHE_MIN_AGE_MS })
-    await collection.run()
+    if (isOnDataRoot(basics)) await collection.free(bytes, 'old-logs')
   } catch (error) {
-    logger.warn({ error }, 'cannot delete caches')
+    basics.logger.warn({ error }, 'cannot delete caches')
   }
 }

@@ -28,8 +28,10 @@ export interface PointComponents extends Pick<CaptureComponents, 'clock' | 'engi
   report(points: readonly PointReport[], signal: AbortSignal): Promise<unknown>
   /** Measures the disk of the local volumes. */
   measureDisk(): Promise<Space>
-  /** Deletes what can be made again, such as build caches. */
-  freeCaches(): Promise<void>
+  /** Frees up to so many bytes of the disk, from what yields before restore points: caches, old releases and old logs. */
+  freeCaches(bytes: number): Promise<void>
+  /** Estimates how many bytes `freeCaches` can free. */
+  measureCaches(): Promise<number>
   /** Grows the pool if `folder` is in it. */
   makeRoom(folder: string, bytes: number): Promise<void>
 }

@@ -70,12 +70,21 @@ export class PointSpace {
   makeRoom(place: Place, bytes: number): Promise<void> {
     return this.#deletions.run(async () => {
       const { spare } = this.#rank(place)
-      if (spare.length === 0 || (await this.#measureRoom(place)) >= bytes) return
-      await this.#components.freeCaches()
-      // Points must not go for a copy that would not fit anyway.
-      if (bytes > 0 && (await this.#measureRoom(place)) + sum(spare.map(({ sizeBytes }) => sizeBytes)) < bytes) return
+      if (bytes === 0 && spare.length === 0) return
+      const measureLack = async (): Promise<number> => bytes - (await this.#measureRoom(place))
+      if ((await measureLack()) <= 0) return
+      // Nothing must go for a copy that would not fit anyway.
+      const spareBytes = sum(spare.map(({ sizeBytes }) => sizeBytes))
+      if (bytes > 0 && (await measureLack()) > spareBytes + (await this.#components.measureCaches())) return
+      await this.#freeCaches(bytes)
+      if (bytes > 0 && (await measureLack()) > spareBytes) return
       for (const point of spare) if ((await this.#measureRoom(place)) < bytes) await this.#delete(point)
     })
+  }
+
+  /** Caches are on the disk. They help the pool only if the disk is what keeps it from growing. */
+  async #freeCaches(bytes: number): Promise<void> {
+    await this.#components.freeCaches(Math.max(0, bytes - (await this.#measureRoom('disk'))))
   }
 
   /** Makes room for a new point. @throws resource-exhausted `no-space` if it would make space short */
@@ -89,7 +98,7 @@ export class PointSpace {
       )
   }
 
-  /** Deletes one spare point of the disk, for an image that a service needs. Returns false if there is none. */
+  /** Deletes one spare point of the disk, for an image or a build. Returns false if there is none. */
   yieldOne(): Promise<boolean> {
     return this.#deletions.run(async () => {
       const [point] = this.#rank('disk').spare
@@ -166,7 +175,7 @@ export class PointSpace {
     if (usedBytes <= space.freeBytes) return
     const { liveBytes } = await this.#takeBaseline(place, space, signal)
     if (liveBytes - before.liveBytes < usedBytes / 2) return
-    await this.#components.freeCaches()
+    await this.#freeCaches(0)
     for (const each of this.#rank(place).last)
       if (computeRoom(await this.#measure(place), CRITICAL) < 0 && (await this.#delete(each)))
         await this.#noteLoss(each)

@@ -4,6 +4,9 @@
  *
  * <root>/<hash of id>/data        the folder itself
  * <root>/<hash of id>/cache.json  id, times, number of uses
+ *
+ * Builds do not sync what they write, so a power cut can leave empty files. A cache mount is therefore marked before each
+ * use, synced in the background, and dropped if it is still marked after a boot. A context's owner checks it itself.
  */
 import { createHash } from 'node:crypto'
 import {
@@ -16,12 +19,15 @@ import {
   renameSync,
   writeFileSync,
 } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import type { Clock } from '../../shared/base/clock.ts'
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
-import { treeSize } from '../../runtime/layers/index.ts'
+import { syncFilesystem, treeSize } from '../../runtime/layers/index.ts'
+import { currentBootId } from '../../shared/base/process-identity.ts'
 import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 
@@ -45,6 +51,10 @@ interface CacheFacts {
   readonly createdMs: number
   readonly usedMs: number
   readonly uses: number
+  /** The boot of the last use. */
+  readonly bootId?: string
+  /** All files have reached the disk since the last use. */
+  readonly isSynced?: true
   /** Set by `retire`. */
   readonly isRetired?: true
 }
@@ -53,6 +63,9 @@ interface CacheFacts {
  * Number of contexts to keep. Beyond it, the least recently used are removed. Enough for the projects of a small team.
  */
 const KEPT_CONTEXTS = 20
+
+/** Syncing the whole file system is slow. It starts when no cache mount has been released for this long. */
+const SYNC_AFTER_MS = 10_000
 
 /** Suffix of a folder that is being deleted. */
 const REMOVING_SUFFIX = '.gone'
@@ -63,8 +76,13 @@ export class CacheFolders {
   /** Number of users of each folder. */
   readonly #users = new Map<string, number>()
   readonly #locks = new KeyedQueue()
+  readonly #bootId: string
+  /** Undefined unless the folders outlive this process. */
+  #syncing: Promise<void> | undefined
+  #syncTimer: Timer | undefined
 
-  constructor(root: string, clock: Clock) {
+  constructor(root: string, clock: Clock, bootId = currentBootId()) {
+    this.#bootId = bootId
     this.#root = root
     this.#clock = clock
   }
@@ -72,7 +90,64 @@ export class CacheFolders {
   async start(): Promise<void> {
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     for (const name of readdirSync(this.#root))
-      if (name.endsWith(REMOVING_SUFFIX)) await deleteTree(join(this.#root, name))
+      if (name.endsWith(REMOVING_SUFFIX) || !this.#isIntact(name)) await this.#remove(name)
+    this.#syncing = Promise.resolve()
+    this.#syncSoon()
+  }
+
+  /** Waits for a running sync, and starts no more. */
+  async stop(): Promise<void> {
+    this.#syncTimer?.clear()
+    await this.#syncing
+    this.#syncing = undefined
+  }
+
+  #isIntact(name: string): boolean {
+    const facts = this.#facts(name)
+    return facts?.holds === 'context' || facts?.isSynced === true || facts?.bootId === this.#bootId
+  }
+
+  #syncSoon(): void {
+    if (this.#syncing === undefined) return
+    this.#syncTimer?.clear()
+    this.#syncTimer = this.#clock.after(SYNC_AFTER_MS, () => {
+      // After a failure, the folders stay marked.
+      this.#syncing = this.#syncing?.then(() => this.#sync()).catch(() => undefined)
+    })
+  }
+
+  async #sync(): Promise<void> {
+    const marked = this.#listIdle().filter(({ facts }) => facts.holds !== 'context' && facts.isSynced !== true)
+    if (marked.length === 0) return
+    await syncFilesystem(this.#root)
+    for (const { name, facts } of marked) {
+      const wasUsedMeanwhile = !isDeepStrictEqual(this.#facts(name), facts)
+      if (!wasUsedMeanwhile) writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...facts, isSynced: true }))
+    }
+  }
+
+  /** The mark must reach the disk before the build's first write does. */
+  async #syncMark(name: string): Promise<void> {
+    await using file = await open(join(this.#root, name, 'cache.json'))
+    await file.sync()
+  }
+
+  /** Returns the folders that no build uses, the most recently used first. */
+  #listIdle(): readonly { readonly name: string; readonly facts: CacheFacts }[] {
+    const names = readdirSync(this.#root).filter((name) => !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name))
+    const folders = names.flatMap((name) => {
+      const facts = this.#facts(name)
+      return facts === undefined ? [] : { name, facts }
+    })
+    return folders.sort((a, b) => b.facts.usedMs - a.facts.usedMs)
+  }
+
+  /** Removes the least recently used folder, if its last use began before this time. Returns whether it did. */
+  async removeOldest(beforeMs: number): Promise<boolean> {
+    const oldest = this.#listIdle().at(-1)
+    if (oldest === undefined || oldest.facts.usedMs >= beforeMs) return false
+    await this.#remove(oldest.name)
+    return true
   }
 
   /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
@@ -92,11 +167,13 @@ export class CacheFolders {
       if (left > 0) this.#users.set(name, left)
       else this.#users.delete(name)
       unlock()
+      if (request.holds !== 'context') this.#syncSoon()
     }
     try {
       if (request.holds === 'context' && !this.#isReusable(name)) await this.#remove(name)
       this.#recordUse(name, id, request)
       if (request.holds === 'context') await this.#removeOldContexts()
+      else await this.#syncMark(name)
     } catch (error) {
       release()
       throw error
@@ -148,12 +225,7 @@ export class CacheFolders {
   }
 
   async #removeOldContexts(): Promise<void> {
-    const contexts = readdirSync(this.#root)
-      .map((name) => ({ name, facts: this.#facts(name) }))
-      .filter(
-        ({ name, facts }) => facts?.holds === 'context' && !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name),
-      )
-      .sort((a, b) => (b.facts?.usedMs ?? 0) - (a.facts?.usedMs ?? 0))
+    const contexts = this.#listIdle().filter(({ facts }) => facts.holds === 'context')
     // Each `#remove` renames its folder before its first `await`. So no build can take a folder after the check above.
     await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
   }
@@ -184,6 +256,7 @@ export class CacheFolders {
       holds: holds ?? 'mount',
       createdMs: known?.createdMs ?? nowMs,
       usedMs: nowMs,
+      bootId: this.#bootId,
       uses: (known?.uses ?? 0) + 1,
     }
     // A write may be interrupted. A damaged file only means that the cache is lost.

@@ -135,4 +135,11 @@ export interface Builder {
   prune(options: BuildCachePrune): Promise<BuildCachePruneReport>
   /** Removes the cache mounts and contexts of confined builds, except those of these scopes. */
   keepScopes(scopes: readonly string[]): Promise<void>
+  /** The cache mounts and contexts that no running build has used. */
+  readonly spareCaches: {
+    /** Removes the least recently used one. Returns false if there is none. */
+    yieldOne(): Promise<boolean>
+    /** Returns their size in bytes. */
+    measure(): Promise<number>
+  }
 }

@@ -22,6 +22,7 @@ import type { BuildRun, BuildServices } from './parts.ts'
 import { CacheFolders } from './cache-folders.ts'
 import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
 import type { BuildReporter } from './reporter.ts'
+import { DiskGuard, type BuildDisk } from './disk-guard.ts'
 
 export type * from './contract.ts'
 export type * from './reporter.ts'
@@ -29,10 +30,12 @@ export type * from './reporter.ts'
 export interface BuilderOptions extends Omit<BuildServices, 'caches'> {
   readonly dataRoot: string
   readonly clock: Clock
+  readonly disk: BuildDisk
 }
 
 interface Running {
   readonly id: string
+  readonly startedMs: number
   readonly holds: Set<string>
   readonly end: AbortController
   readonly done: Promise<unknown>
@@ -49,6 +52,12 @@ class ImageBuilder implements Builder {
   readonly #scratch: string
   readonly #running = new Set<Running>()
   #removing = Promise.resolve()
+
+  readonly spareCaches = {
+    // A later step of a running build may expect what an earlier one has put into a cache mount.
+    yieldOne: () => this.#caches.removeOldest(Math.min(...[...this.#running].map(({ startedMs }) => startedMs))),
+    measure: async () => (await this.#caches.records()).reduce((sum, { InUse, Size }) => sum + (InUse ? 0 : Size), 0),
+  }
 
   constructor(options: BuilderOptions) {
     this.#options = options
@@ -67,18 +76,31 @@ class ImageBuilder implements Builder {
       end.abort(unavailable('daemon-stops', 'Build cancelled: the daemon is stopping'))
     await Promise.allSettled([...this.#running].map(({ done }) => done))
     await this.#removing
+    await this.#caches.stop()
   }
 
   async build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string> {
     const end = new AbortController()
     const holds = new Set<string>()
-    const done = this.#build({ request, reporter, signal: AbortSignal.any([signal, end.signal]), holds })
-    const running: Running = { id: newLocalId(), holds, end, done }
+    const startedMs = this.#options.clock.wallMs()
+    const done = this.#buildGuarded({ request, reporter, signal: AbortSignal.any([signal, end.signal]), holds })
+    const running: Running = { id: newLocalId(), startedMs, holds, end, done }
     this.#running.add(running)
     try {
       return await done
     } finally {
       this.#running.delete(running)
+    }
+  }
+
+  async #buildGuarded(run: Omit<BuildRun, 'scratch'>): Promise<string> {
+    using guard = new DiskGuard(this.#options)
+    await guard.start()
+    const request = { ...run.request, container: await guard.limitFiles(run.request.container) }
+    try {
+      return await this.#build({ ...run, request, signal: AbortSignal.any([run.signal, guard.signal]) })
+    } catch (error) {
+      throw guard.explain(error)
     }
   }
 

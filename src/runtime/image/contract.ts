@@ -28,6 +28,7 @@ import type {
 import type { Allowance } from '../../shared/base/allowance.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
+import type { DiskUsage } from '../../shared/api-types/system.ts'
 
 export type ImageFilters = ReadonlyMap<string, readonly string[]>
 
@@ -222,6 +223,9 @@ export interface ImageService {
    */
   protect(digests: readonly string[]): void
   isProtected(imageId: string): boolean
+  readonly spare: SpareImages
+  /** Resolves when the space of removed layers and containers counts as free. */
+  settleDeletions(): Promise<void>
   /** Returns the digests of all manifests and indexes by which an image of this node can be found. */
   digests(): readonly { readonly digest: string; readonly isPulled: boolean }[]
   /**
@@ -266,8 +270,8 @@ export interface ImageService {
   inspect(reference: string): ImageInspect
   list(options: ImageListOptions): readonly ImageSummary[]
   history(reference: string): readonly ImageHistoryItem[]
-  /** Returns the size of all layers on this node in bytes. Shared layers count once. */
-  layersSize(): number
+  /** Returns the space that the images take on the disk, with the blobs of their layers. Shared layers count once. */
+  usage(): Pick<DiskUsage, 'LayersSize' | 'Images'>
 
   /**
    * Returns a manifest, config or layer of an image on this node.
@@ -326,4 +330,18 @@ export interface ImageService {
   login(auth: AuthConfig, signal?: AbortSignal): Promise<{ readonly status: string; readonly identityToken: string }>
 
   onEvent(listener: (event: ImageEvent) => void): () => void
+}
+
+/** The images that only old releases need. One that a user has built, pulled, loaded or tagged here is never among them. */
+export interface SpareImages {
+  /** Names them until the next start, the oldest first. */
+  set(digests: Iterable<string>): void
+  /** Returns the ids of the containers that still use them. */
+  listContainers(): readonly string[]
+  /** Returns the bytes that their removal would free. */
+  measure(): number
+  /** Deletes the unpacked layers of one unused image. Its next use unpacks them again. Returns false if none has any. */
+  packOldest(): boolean
+  /** Removes one unused image. Returns false if there is none. */
+  removeOldest(): Promise<boolean>
 }

@@ -38,6 +38,7 @@ import type {
   PullOptions,
   PushOptions,
   ResolvedImage,
+  SpareImages,
 } from './contract.ts'
 import { BlobRepair } from './blob-repair.ts'
 import { ImageEvents } from './events.ts'
@@ -55,13 +56,16 @@ import {
   withDefaultTag,
   type ImageReference,
 } from './reference.ts'
-import { layerBytes, pruneImages, removeImage } from './remove.ts'
+import { pruneImages, removeImage } from './remove.ts'
 import { saveImages } from './save.ts'
 import type { Signatures } from './signatures.ts'
 import { TaskImageSource } from './task-images.ts'
 import { ignoreProgress, toTransferContext, type ImageTransfers, type TransferContext } from './transfers.ts'
 import { manifestSummaries, variantFor } from './variants.ts'
 import { identityOf, imageHistory, inspectImage, isPulled, listImages, resolved } from './views.ts'
+import { booleanFilter } from './filters.ts'
+import { OldImages } from './spare-images.ts'
+import { measureImages, withDiskSizes } from './usage.ts'
 
 export interface ImageServiceParts {
   readonly store: ImageStore
@@ -81,6 +85,7 @@ const SEARCH_RESULTS = 25
 const MOST_SEARCH_RESULTS = 100
 
 export class Images implements ImageService {
+  readonly spare: SpareImages
   readonly #store: ImageStore
   readonly #snapshots: Snapshots
   readonly #transfers: ImageTransfers
@@ -106,6 +111,7 @@ export class Images implements ImageService {
     this.#usersOf = parts.usersOf
     this.#events = new ImageEvents(parts.store)
     this.#ofTasks = new TaskImageSource({ ...parts, events: this.#events })
+    this.spare = new OldImages({ ...this.#removal(), store: parts.store, isProtected: (digest) => this.#protected.has(digest) })
     this.#repair = new BlobRepair(parts)
     this.#unpacking = new ReconcileLoop(
       { clock: parts.store.clock, logger: parts.logger },
@@ -275,9 +281,22 @@ export class Images implements ImageService {
   }
 
   async prune(filters: ImageFilters, kept: readonly string[] = []): Promise<ImagesPruneReport> {
-    const report = await pruneImages(this.#store, filters, [...kept, ...this.#protected], this.#removal())
+    const pruned = await pruneImages(this.#store, filters, [...kept, ...this.#protected], this.#removal())
+    const wantsAll = filters.size === 1 && booleanFilter(filters, 'dangling') === false
+    const report = { ...pruned, SpaceReclaimed: pruned.SpaceReclaimed + (wantsAll ? this.#packSpare() : 0) }
     this.#events.emit('prune', '', undefined, undefined, { reclaimed: String(report.SpaceReclaimed) })
     return report
+  }
+
+  /** Returns the freed bytes. */
+  #packSpare(): number {
+    const before = measureImages(this.#store)
+    while (this.spare.packOldest()) continue
+    return before - measureImages(this.#store)
+  }
+
+  settleDeletions(): Promise<void> {
+    return this.#store.layers.settle()
   }
 
   protect(digests: readonly string[]): void {
@@ -365,8 +384,9 @@ export class Images implements ImageService {
     return imageHistory(this.#store, this.#store.need(reference))
   }
 
-  layersSize(): number {
-    return layerBytes(this.#store)
+  usage(): ReturnType<ImageService['usage']> {
+    const listed = this.list({ filters: new Map(), containerCount: true })
+    return { LayersSize: measureImages(this.#store), Images: withDiskSizes(this.#store, listed) }
   }
 
   contentBlob(digest: string): ContentBlob {

@@ -85,13 +85,14 @@ export class ImageStore {
    * @throws the last other error, such as `no-space`. These images stay, and a later call can repair them.
    */
   async repair(signal?: AbortSignal): Promise<void> {
-    const incomplete = [...this.records.images()].filter(({ chainIds }) => chainIds.some((id) => !this.layers.get(id)))
+    const isLost = (chainId: string): boolean => !this.layers.get(chainId) && !this.layers.isPacked(chainId)
+    const incomplete = [...this.records.images()].filter(({ chainIds }) => chainIds.some(isLost))
     // Wait until the old copies of the layers are deleted, because they still use disk space.
     if (incomplete.length > 0) await this.layers.deletions()
     const failures: unknown[] = []
     for (const image of incomplete) {
       try {
-        await this.#unpackMissing(image, signal)
+        for (const chainId of image.chainIds.filter(isLost)) await this.#unpackLayer(image, chainId, signal)
       } catch (error) {
         if (isDamage(error)) await this.changes.run(() => this.#drop(image.id, error))
         else failures.push(error)
@@ -107,21 +108,60 @@ export class ImageStore {
     await this.records.delete(id)
   }
 
-  async #unpackMissing(image: StoredImage, signal: AbortSignal | undefined): Promise<void> {
-    for (const [index, chainId] of image.chainIds.entries()) {
-      if (this.layers.get(chainId) !== undefined) continue
-      const diffId = image.document.rootfs.diff_ids[index] ?? ''
-      const blob = image.forms
-        .map((form) => form.layers[index])
-        .find((layer) => layer !== undefined && this.content.has(layer.digest))
-      if (blob === undefined) throw dataLoss('layer-missing', `neither layer ${chainId} nor its blob is on this node`)
-      await this.layers.unpack({
-        parent: image.chainIds[index - 1] ?? '',
-        diffId,
-        open: () => this.content.open(blob.digest),
-        signal,
-      })
+  async #unpackLayer(image: StoredImage, chainId: string, signal: AbortSignal | undefined): Promise<void> {
+    const index = image.chainIds.indexOf(chainId)
+    const blob = this.findBlob(image, chainId)
+    if (blob === undefined) throw dataLoss('layer-missing', `neither layer ${chainId} nor its blob is on this node`)
+    await this.layers.unpack({
+      parent: image.chainIds[index - 1] ?? '',
+      diffId: image.document.rootfs.diff_ids[index] ?? '',
+      open: () => this.content.open(blob.digest),
+      signal,
+    })
+  }
+
+  /** Returns a stored blob from which one of the image's layers can be unpacked. */
+  findBlob({ forms, chainIds }: StoredImage, chainId: string): OciDescriptor | undefined {
+    const blobs = forms.flatMap(({ layers }) => layers[chainIds.indexOf(chainId)] ?? [])
+    return blobs.find(({ digest }) => this.content.has(digest))
+  }
+
+  /**
+   * Unpacks those of these layers that are only kept as blobs. The images of a damaged blob are removed, so that the next
+   * attempt fetches them again.
+   *
+   * @throws resource-exhausted `no-space`; data-loss `layer-missing`
+   */
+  async unpackPacked(chainIds: readonly string[], signal?: AbortSignal): Promise<void> {
+    using held = new DisposableStack()
+    const lease = held.adopt(this.lease(), (each) => each.release())
+    for (const chainId of chainIds) lease.chain(chainId)
+    for (const chainId of chainIds.filter((id) => this.layers.isPacked(id))) {
+      for (const image of [...this.records.images()].filter((each) => each.chainIds.includes(chainId)))
+        if (this.layers.isPacked(chainId)) await this.#unpackOrDrop(image, chainId, signal)
+      this.layers.need(chainId)
     }
+  }
+
+  async #unpackOrDrop(image: StoredImage, chainId: string, signal: AbortSignal | undefined): Promise<void> {
+    try {
+      await this.#unpackLayer(image, chainId, signal)
+    } catch (error) {
+      if (!isDamage(error)) throw error
+      await this.changes.run(() => this.#drop(image.id, error))
+      await this.collect()
+    }
+  }
+
+  /** Returns the layers that containers, builds and transfers use now. */
+  listBusyChains(): Set<string> {
+    return new Set([...this.#snapshots().usedChains(), ...this.#chainPins.keys()])
+  }
+
+  /** See `LayerStore.pack`. */
+  pack(chainId: string): void {
+    this.#snapshots().dropInitLayer(chainId)
+    this.layers.pack(chainId)
   }
 
   lease(): Lease {
@@ -164,7 +204,7 @@ export class ImageStore {
   /** Records an image, which makes it visible. Its blobs and layers must be stored and protected by a lease. */
   async add(image: NewImage): Promise<StoredImage> {
     const document = readImageDocument(await this.content.read(image.id))
-    for (const chainId of computeChains(document.rootfs.diff_ids)) this.layers.need(chainId)
+    for (const chainId of computeChains(document.rootfs.diff_ids)) if (!this.layers.isPacked(chainId)) this.layers.need(chainId)
     return await this.changes.run(async () => {
       await this.content.sync()
       const lastTagMs = image.tagged === true ? this.clock.wallMs() : 0
@@ -248,7 +288,7 @@ export class ImageStore {
    * @returns the chain ids of the deleted layers
    */
   async collect(): Promise<{ readonly chains: readonly string[] }> {
-    const chains = new Set([...this.#snapshots().usedChains(), ...this.#chainPins.keys()])
+    const chains = this.listBusyChains()
     const blobs = new Set<string>()
     for (const image of this.records.images()) {
       for (const chainId of image.chainIds) chains.add(chainId)
@@ -266,13 +306,14 @@ export class ImageStore {
       this.#snapshots().dropInitLayer(layer.chainId)
       this.layers.remove(layer.chainId)
     }
+    for (const chainId of this.layers.listPacked()) if (!chains.has(chainId)) this.layers.forgetPacked(chainId)
     await this.content.collect(blobs)
     return { chains: gone }
   }
 
   /** Returns the uncompressed size of an image in bytes. */
   sizeOf(image: StoredImage): number {
-    return image.chainIds.reduce((sum, chainId) => sum + (this.layers.get(chainId)?.size ?? 0), 0)
+    return image.chainIds.reduce((sum, chainId) => sum + this.layers.sizeOf(chainId), 0)
   }
 }
 

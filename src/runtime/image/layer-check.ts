@@ -57,6 +57,10 @@ async function repairLayer(parts: LayerCheckParts, chainId: string, signal: Abor
   const lease = held.adopt(store.lease(), (each) => each.release())
   lease.chain(chainId)
   for (const digest of blobs) lease.blob(digest)
+  if (store.layers.isPacked(chainId)) {
+    for (const digest of blobs) if (store.content.has(digest) && (await parts.blobs.verify(digest))) return undefined
+    throw damagedArchive()
+  }
   const fresh = await unpackAgain(parts, store.layers.need(chainId).diffId, blobs, signal)
   held.defer(() => store.layers.moveAway(fresh.folder))
   const difference = await findDifference(join(fresh.folder, 'diff'), store.layers.diffFolder(chainId), signal).catch(
@@ -84,8 +88,11 @@ async function unpackAgain(
       if (await blobs.verify(digest)) throw error
     }
   }
-  throw dataLoss('layer-missing', 'its archive is damaged or missing: pull, load or build the image again')
+  throw damagedArchive()
 }
+
+const damagedArchive = (): Error =>
+  dataLoss('layer-missing', 'its archive is damaged or missing: pull, load or build the image again')
 
 function toFinding(
   { store, usersOf }: LayerCheckParts,

@@ -15,6 +15,7 @@ import {
   type ImageReference,
 } from './reference.ts'
 import { createdMs, repoTags } from './views.ts'
+import { measureImages } from './usage.ts'
 
 export interface ImageRemoveOptions {
   readonly force: boolean
@@ -194,7 +195,7 @@ export async function pruneImages(
   const danglingOnly = booleanFilter(filters, 'dangling') ?? true
   const until = untilMs(filters, store.clock.wallMs())
   const items: ImageDeleteItem[] = []
-  const before = layerBytes(store)
+  const before = measureImages(store)
   const keptIds = new Set(kept.flatMap((reference) => store.find(reference)?.id ?? []))
   for (const image of [...store.records.images()]) {
     if (store.records.image(image.id) === undefined || keptIds.has(image.id)) continue
@@ -211,7 +212,7 @@ export async function pruneImages(
         items.push(...(await removeImage(store, target, { ...options, keptIds, force: false, prune: true })))
     }
   }
-  return { ImagesDeleted: items.length === 0 ? null : items, SpaceReclaimed: before - layerBytes(store) }
+  return { ImagesDeleted: items.length === 0 ? null : items, SpaceReclaimed: before - measureImages(store) }
 }
 
 /**
@@ -235,11 +236,4 @@ function spareTags(names: readonly ImageReference[], users: readonly ImageUser[]
 /** Parses the name of an image. Returns nothing for an id. */
 function asName(text: string): readonly ImageReference[] {
   return isImageId(text) ? [] : [withDefaultTag(parseReference(text))]
-}
-
-/** Returns the size of all layers in bytes. Shared layers count once. */
-export function layerBytes(store: ImageStore): number {
-  let total = 0
-  for (const layer of store.layers.all()) total += layer.size
-  return total
 }

@@ -8,8 +8,8 @@ import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
 import type { StoredImage } from './records.ts'
-import { layerBytes } from './remove.ts'
 import { createdMs } from './views.ts'
+import { measureImages } from './usage.ts'
 
 export interface StepPrune {
   /** Whether steps of images that have a name or a container are included. */
@@ -55,7 +55,7 @@ export async function pruneSteps(
   { all, ids, untilMs }: StepPrune,
   usersOf: (imageId: string) => readonly ImageUser[],
 ): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }> {
-  const before = layerBytes(store)
+  const before = measureImages(store)
   const deleted = await store.changes.run(async () => {
     const needed = all
       ? new Set<string>()
@@ -80,7 +80,7 @@ export async function pruneSteps(
     return [...gone].map((id) => id.replace('sha256:', ''))
   })
   await store.collect()
-  return { deleted, spaceReclaimed: before - layerBytes(store) }
+  return { deleted, spaceReclaimed: before - measureImages(store) }
 }
 
 function ancestors(store: ImageStore, images: readonly StoredImage[]): ReadonlySet<string> {

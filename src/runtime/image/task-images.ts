@@ -45,6 +45,7 @@ export class TaskImageSource {
   async ensure(text: string, options: EnsureOptions): Promise<ResolvedImage> {
     const image = await this.#ensure(text, options)
     this.ensuredMs.set(image.id, this.#store.clock.monotonicMs())
+    await this.#store.unpackPacked(this.#store.need(image.id).chainIds, options.signal)
     return image
   }
 

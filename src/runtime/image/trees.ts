@@ -46,6 +46,7 @@ export async function openLayers(
   const lease = store.lease()
   for (const chainId of chainIds) lease.chain(chainId)
   try {
+    await store.unpackPacked(chainIds)
     return await openTree(
       store,
       chainIds.map((chainId) => `l/${store.layers.need(chainId).link}`).reverse(),

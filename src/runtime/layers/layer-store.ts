@@ -5,6 +5,7 @@
  *     <data-root>/overlay2/layers/<chain id>/layer.json  the layer's record, written before the folder gets this path
  *     <data-root>/overlay2/layers/<chain id>/replaced-*  damaged content that containers may use until the next boot
  *     <data-root>/overlay2/l/<short name>                link to diff; short, so that a mount call can name many
+ *     <data-root>/overlay2/packed/<chain id>             marks a layer that is only kept as its blob
  *     <data-root>/overlay2/unfinished/                   unfinished work and deletions; emptied at start
  *
  * The files of a layer are not synced one by one. A sync of the whole filesystem runs later in the background and marks
@@ -16,6 +17,8 @@ import {
   mkdirSync,
   readFileSync,
   readdirSync,
+  readlinkSync,
+  statfsSync,
   renameSync,
   symlinkSync,
   unlinkSync,
@@ -75,6 +78,8 @@ const LINK_LENGTH = 8
 /** Start of the name of a layer's former content. The id of the boot follows. */
 const REPLACED = 'replaced-'
 
+const BTRFS_MAGIC = 0x9123683e
+
 export class LayerStore {
   readonly #root: string
   readonly #logger: Logger
@@ -82,6 +87,8 @@ export class LayerStore {
   readonly #clock: Clock
   readonly #layers = new Map<string, Layer>()
   readonly #unsynced = new Map<string, LayerRecord>()
+  /** The size of each packed layer. */
+  readonly #packed = new Map<string, number>()
   readonly #links = new Set<string>()
   readonly #unpacking = new KeyedQueue()
   readonly #registering = new KeyedQueue()
@@ -106,7 +113,7 @@ export class LayerStore {
   }
 
   start(): void {
-    for (const folder of ['layers', 'l', 'unfinished'])
+    for (const folder of ['layers', 'l', 'packed', 'unfinished'])
       mkdirSync(join(this.#root, folder), { recursive: true, mode: 0o710 })
     for (const path of mountPointsBelow(join(this.#root, 'unfinished'))) unmountOverlay(path)
     for (const name of readdirSync(join(this.#root, 'unfinished')))
@@ -115,6 +122,9 @@ export class LayerStore {
     for (const name of readdirSync(join(this.#root, 'l')))
       if (!this.#links.has(name)) unlinkSync(join(this.#root, 'l', name))
     for (const layer of this.#layers.values()) this.#makeLink(layer)
+    for (const name of readdirSync(join(this.#root, 'packed')))
+      this.#packed.set(`sha256:${name}`, Number(readlinkSync(join(this.#root, 'packed', name))))
+    for (const chainId of this.#layers.keys()) this.forgetPacked(chainId)
     this.#syncSoon()
   }
 
@@ -127,6 +137,38 @@ export class LayerStore {
   /** Waits for the deletions that are running now. */
   async deletions(): Promise<void> {
     await Promise.all(this.#background)
+  }
+
+  /** Waits until the space of what was deleted counts as free. btrfs frees it only with its next commit. */
+  async settle(): Promise<void> {
+    await this.deletions()
+    if (statfsSync(this.#root).type === BTRFS_MAGIC) await syncFilesystem(this.#root)
+  }
+
+  /** Returns the size of a layer's files in bytes, also if it is packed. */
+  sizeOf(chainId: string): number {
+    return this.#layers.get(chainId)?.size ?? this.#packed.get(chainId) ?? 0
+  }
+
+  isPacked(chainId: string): boolean {
+    return this.#packed.has(chainId)
+  }
+
+  listPacked(): readonly string[] {
+    return [...this.#packed.keys()]
+  }
+
+  /** Deletes the files of a layer until `unpack` is called again. The caller keeps its blob, and obeys the rules of `remove`. */
+  pack(chainId: string): void {
+    const { size } = this.need(chainId)
+    // A short link needs no block, so this works on a full disk.
+    symlinkSync(String(size), join(this.#root, 'packed', digestHex(chainId)))
+    this.#packed.set(chainId, size)
+    this.remove(chainId)
+  }
+
+  forgetPacked(chainId: string): void {
+    if (this.#packed.delete(chainId)) unlinkSync(join(this.#root, 'packed', digestHex(chainId)))
   }
 
   get(chainId: string): Layer | undefined {
@@ -248,6 +290,7 @@ export class LayerStore {
     renameSync(scratch, join(this.#root, 'layers', digestHex(layer.chainId)))
     this.#makeLink(layer)
     this.#layers.set(layer.chainId, layer)
+    this.forgetPacked(layer.chainId)
     this.#unsynced.set(layer.chainId, record)
     this.#syncSoon()
     return layer

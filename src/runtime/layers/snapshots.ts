@@ -33,6 +33,8 @@ export interface SnapshotOptions {
    * @throws not-found `no-such-image`
    */
   readonly chainsOfImage: (imageId: string) => readonly string[]
+  /** Unpacks those of these layers that are packed. */
+  readonly unpack: (chainIds: readonly string[]) => Promise<void>
 }
 
 interface SnapshotRecord {
@@ -48,6 +50,7 @@ export class Snapshots implements SnapshotService {
   readonly #layers: LayerStore
   readonly #logger: Logger
   readonly #chainsOfImage: (imageId: string) => readonly string[]
+  readonly #unpack: SnapshotOptions['unpack']
   readonly #folder: string
   readonly #initFolder: string
   readonly #snapshots = new Map<string, Snapshot>()
@@ -61,6 +64,7 @@ export class Snapshots implements SnapshotService {
     this.#layers = options.layers
     this.#logger = options.logger
     this.#chainsOfImage = options.chainsOfImage
+    this.#unpack = options.unpack
     this.#folder = join(options.layers.root, 'containers')
     this.#initFolder = join(options.layers.root, 'init')
   }
@@ -105,6 +109,10 @@ export class Snapshots implements SnapshotService {
     if (!/^[\w][\w.-]*$/.test(containerId))
       throw invalidArgument('bad-container-id', `invalid container id: ${containerId}`)
     const record: SnapshotRecord = { imageId, chainIds: this.#chainsOfImage(imageId) }
+    if (record.chainIds.some((chainId) => this.#layers.isPacked(chainId))) {
+      await this.#unpack(record.chainIds)
+      return await this.prepareRootfs(containerId, imageId)
+    }
     for (const chainId of record.chainIds) this.#layers.need(chainId)
     this.#ensureInitLayer(record.chainIds)
     const snapshot = this.#snapshot(containerId, record)

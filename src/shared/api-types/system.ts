@@ -156,6 +156,18 @@ export interface DiskUsage {
   readonly BuilderSize?: number
   /** Essaim only. Absent if the node has none. */
   readonly RestorePoints?: readonly PointUsage[] | undefined
+  /** Essaim only. Absent unless all types were asked for. */
+  readonly Disk?: NodeDiskUsage | undefined
+}
+
+/** The disk of a node's data root, and what Docker's types leave out. In bytes. */
+export interface NodeDiskUsage {
+  readonly Size: number
+  readonly Used: number
+  /** Of containers, requests and builds, with the archive. */
+  readonly Logs: number
+  /** The Raft log, the history, events and metrics. */
+  readonly State: number
 }
 
 /** The restore points of one volume on a node, or a removed volume. */

@@ -43,6 +43,9 @@ export const RUNS_LEVEL = 8
 /** Needed for `Service.joins_volumes`, `Volume.copied_from` and `ReleaseStep.replaced_data`, which an earlier build drops. */
 export const STACK_VOLUMES_LEVEL = 8
 
+/** Needed for `ImageBuild.lost` and `ReleaseImages.lacks_space`, and for packed layers, which an earlier build would all unpack. */
+export const SPARE_IMAGES_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -11,7 +11,8 @@ export interface ProcessIdentity {
 
 let bootId: string | undefined
 
-function currentBootId(): string {
+/** Returns an id that changes with each start of the machine. */
+export function currentBootId(): string {
   bootId ??= readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
   return bootId
 }

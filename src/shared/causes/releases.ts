@@ -43,7 +43,7 @@ export type ReleaseCause =
   | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
   | Cause<'build-failed' | 'upgrade-failed', OfService & Quoting>
   | Cause<'change-refused', OfService & Quoting & { readonly errorCode: string }>
-  | Cause<'images-failed' | 'copy-failed' | 'restore-failed' | 'internal-error', Quoting>
+  | Cause<'images-failed' | 'disk-full' | 'copy-failed' | 'restore-failed' | 'internal-error', Quoting>
   | Cause<'no-restore-point', Quoting & { readonly volume: string }>
   /** `service` and `progress` are those of the open step. Both may be ''. */
   | Cause<'timed-out', OfService & { readonly limitMs: number; readonly progress: string }>
@@ -64,6 +64,12 @@ const CANCELLATIONS: readonly ReleaseCause['code'][] = [
 
 /** Returns true if somebody has stopped the release, so that its content is not to blame. */
 export const isCancellation = ({ code }: ReleaseCause): boolean => CANCELLATIONS.includes(code)
+
+/** Returns true if the release has failed for lack of disk space, so that any other version would fail too. */
+export function blamesDisk(cause: ReleaseCause): boolean {
+  if (cause.code === 'dependency-failed' && cause.reason) return blamesDisk(cause.reason)
+  return ('task' in cause ? cause.task.cause?.code : cause.code) === 'disk-full'
+}
 
 /** Returns the id of the task whose log explains the failure, or '' if there is none. */
 export function findBlamedTaskId(cause: ReleaseCause): string {
@@ -121,6 +127,8 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return `${cause.service} cannot be changed: ${cause.quote ?? cause.errorCode}`
     case 'images-failed':
       return cause.quote ?? 'its images could not be brought to the nodes'
+    case 'disk-full':
+      return cause.quote ?? 'the disk of a node has no room for its images'
     case 'copy-failed':
       return cause.quote ?? 'its volumes could not be copied'
     case 'restore-failed':

@@ -27,6 +27,8 @@ export interface FileStoreOptions {
   readonly clock: Clock
   /** Returns how many bytes may still be written to the disk. */
   roomBytes(): Promise<number>
+  /** Has the node delete spare data until so many bytes may be written. */
+  makeRoom?(bytes: number): Promise<void>
   /** For each stack. Default: 10 GiB. */
   readonly quotaBytes?: number
 }
@@ -73,6 +75,24 @@ export class FileStore {
     const kept = new Set(stacks.map(toFolderName))
     for (const name of await namesIn(this.#options.root))
       await this.#named(name).collect(kept.has(name) ? KEPT_MS : IN_USE_MS)
+  }
+
+  /** Lets `yieldOne` take these trees, because their releases have ended. One that was used since this time stays. */
+  async release(trees: readonly string[], sinceMs: number): Promise<void> {
+    if (trees.length === 0) return
+    const released = new Set(trees)
+    for (const name of await namesIn(this.#options.root)) await this.#named(name).release(released, sinceMs)
+  }
+
+  /** Removes the trees of one stack that no release needs. Returns false if no stack has any. */
+  async yieldOne(): Promise<boolean> {
+    for (const name of await namesIn(this.#options.root)) {
+      const files = this.#named(name)
+      if (!(await files.hasIdleTrees())) continue
+      await files.collect(IN_USE_MS)
+      return true
+    }
+    return false
   }
 
   async clear(): Promise<void> {
@@ -162,12 +182,32 @@ export class StackFiles implements ObjectSource, StoredObjects {
     })
   }
 
+  /** See `FileStore.release`. */
+  async release(trees: ReadonlySet<string>, sinceMs: number): Promise<void> {
+    const idleMs = this.#options.clock.wallMs() - IN_USE_MS - 1
+    for (const { name, usedMs } of await this.#listTrees())
+      if (trees.has(`sha256:${name}`) && usedMs > idleMs && usedMs < sinceMs)
+        utimesSync(join(this.#folder, 'trees', name), new Date(idleMs), new Date(idleMs))
+  }
+
+  async hasIdleTrees(): Promise<boolean> {
+    return (await this.#listTrees()).some(({ usedMs }) => usedMs <= this.#options.clock.wallMs() - IN_USE_MS)
+  }
+
+  /** Returns the most recently used first. */
+  async #listTrees(): Promise<readonly { readonly name: string; readonly usedMs: number }[]> {
+    const folder = join(this.#folder, 'trees')
+    const trees = (await namesIn(folder)).flatMap((name) => {
+      const stats = statSync(join(folder, name), { throwIfNoEntry: false })
+      return stats === undefined ? [] : { name, usedMs: stats.mtimeMs }
+    })
+    return trees.sort((a, b) => b.usedMs - a.usedMs)
+  }
+
   /** Returns the trees that stay, or undefined if all do. */
   async #removeTrees(unusedMs: number): Promise<readonly string[] | undefined> {
     const folder = join(this.#folder, 'trees')
-    const trees = (await namesIn(folder))
-      .map((name) => ({ name, usedMs: statSync(join(folder, name)).mtimeMs }))
-      .sort((a, b) => b.usedMs - a.usedMs)
+    const trees = await this.#listTrees()
     const kept = trees.filter(({ usedMs }) => usedMs > this.#options.clock.wallMs() - unusedMs).slice(0, MAX_TREES)
     for (const { name } of trees.slice(kept.length)) rmSync(join(folder, name))
     return kept.length === trees.length && kept.length > 0 ? undefined : kept.map(({ name }) => `sha256:${name}`)
@@ -229,6 +269,8 @@ export class StackFiles implements ObjectSource, StoredObjects {
   }
 
   async #requireRoom(bytes: number): Promise<void> {
+    if (await this.#hasRoom(bytes)) return
+    if (this.#fitsQuota(bytes)) await this.#options.makeRoom?.(bytes)
     if (bytes > (await this.#options.roomBytes())) throw noSpace()
     if (this.#fitsQuota(bytes)) return
     const limit = `${Math.round((this.#options.quotaBytes ?? QUOTA_BYTES) / 2 ** 20)} MiB`

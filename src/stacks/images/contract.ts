@@ -16,6 +16,16 @@ export interface ImageNames {
   findInRegistry(deployer: StoredUser | undefined, name: string, login: string, signal: AbortSignal): Promise<string>
 }
 
+/** The node's policy for disk space. */
+export interface ImageDisk {
+  /** Repeats work that has failed for lack of disk space, after deleting spare data. */
+  withRoom<T>(work: () => Promise<T>): Promise<T>
+  /** Deletes spare data until `bytes` fit without touching the node's reserve, as far as that is possible. */
+  makeRoom(bytes: number): Promise<void>
+  /** Whether more spare data would only push other data out. */
+  readonly isCrowded: boolean
+}
+
 export interface ImageComponents {
   readonly clock: Clock
   readonly logger: Logger
@@ -27,10 +37,9 @@ export interface ImageComponents {
   readonly names: ImageNames
   nodeId(): string
   blobSources(nodeIds: readonly string[], ticket: string): readonly BlobSource[]
-  /** Repeats work that has failed for lack of disk space, after removing what services no longer need. */
-  withRoom<T>(work: () => Promise<T>): Promise<T>
+  readonly disk: ImageDisk
   /** Returns the name of a network on which containers reach the outside, but no other container. */
   isolatedNetwork(): Promise<string>
-  /** Called when the work for a release has ended. */
-  onWorkEnded(): void
+  /** Called when the nodes should hear again what to keep: before a build, and after the work for a release. */
+  onNeedsChanged(): void
 }

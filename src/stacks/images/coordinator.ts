@@ -7,7 +7,7 @@ import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/build
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
 import { SHIPPED_DOCKERFILE } from '../../shared/base/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
-import { canceled, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
@@ -75,7 +75,7 @@ export class ImageCoordinator {
       const abort = new AbortController()
       const ended = this.#work(work, abort.signal)
         .catch(() => undefined)
-        .finally(() => this.#parts.onWorkEnded())
+        .finally(() => this.#parts.onNeedsChanged())
       this.#running.set(work.key, { abort, ended })
     }
   }
@@ -106,7 +106,7 @@ export class ImageCoordinator {
       this.#noteFailure(work, attempts, attempt)
       const { reasons } = attempts
       if (FINAL_CODES.some((code) => hasCode(attempt.error, code)) || reasons.length >= MAX_FAILURES)
-        return { kind: 'result', result: { $case: 'error', value: reasons.at(-1) ?? '' } }
+        return { kind: 'result', result: { $case: lacksSpace(attempt.error) ? 'noSpace' : 'error', value: reasons.at(-1) ?? '' } }
       // After a failed build, the next node is tried at once.
       if (attempt.build === undefined)
         await sleep(this.#parts.clock, Math.min(FIRST_PAUSE_MS * 2 ** reasons.length, LONGEST_PAUSE_MS), signal)
@@ -152,6 +152,7 @@ export class ImageCoordinator {
     const { peers, logs } = this.#parts
     const { spec, node } = build
     assert(spec !== undefined && node !== undefined)
+    this.#parts.onNeedsChanged()
     logs.append(key, `Building ${describeImage(build)} on ${node.description?.hostname ?? node.id}\n`)
     try {
       return await buildOnNode(this.#parts, { ...build, spec, node, releaseId, workKey: key, signal })
@@ -179,6 +180,10 @@ export class ImageCoordinator {
       }
     }
   }
+}
+
+function lacksSpace(error: unknown): boolean {
+  return error instanceof EssaimError && (error.code === 'no-space' || error.facts['lacksSpace'] === true)
 }
 
 function describeImage({ spec }: BuildStep): string {

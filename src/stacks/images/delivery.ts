@@ -2,9 +2,10 @@
 import pLimit from 'p-limit'
 import type { DeliveryStep, DeliveryStep_Image } from '../../../proto/gen/builds.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
-import { EssaimError, failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { EssaimError, failedPrecondition, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { FetchOrder } from '../../shared/peer/calls/builds.ts'
+import { digestIn } from '../../shared/base/built-images.ts'
 import type { ImageParts } from './parts.ts'
 
 /** A node that answers later is left out. Its tasks fetch the image themselves. */
@@ -16,9 +17,6 @@ const SPARE_COPIES_MS = 120_000
 
 /** An image, and the nodes from which it can be fetched. */
 type ImageSource = Omit<FetchOrder, 'ticket'>
-
-/** Returns '' for a reference without a digest. */
-export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
 
 /** Returns whether an error says that a node was not reached, or has not understood the call. */
 const isOfTransport = (error: unknown): boolean =>
@@ -157,7 +155,7 @@ class Delivery {
       const cause: unknown = (error as AggregateError).errors.find((each) => !isOfTransport(each))
       if (cause === undefined) return
       const [name = ''] = reference.split('@')
-      throw failedPrecondition('image-unavailable', `no node can get the image ${name}: ${messageOf(cause)}`)
+      throw failedPrecondition('image-unavailable', `no node can get the image ${name}: ${messageOf(cause)}`, { facts: { lacksSpace: hasCode(cause, 'no-space') } })
     }
   }
 

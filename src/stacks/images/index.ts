@@ -15,12 +15,12 @@
  */
 import { join } from 'node:path'
 import { FileStore } from '../file-trees/index.ts'
+import { roomOn } from '../../shared/base/disk-reserve.ts'
 import type { ImageComponents } from './contract.ts'
 import type { ImageParts } from './parts.ts'
 import { ImageCoordinator } from './coordinator.ts'
 import { ProjectTrees } from './files.ts'
 import { Keeper } from './keeper.ts'
-import { roomOn } from './limits.ts'
 import { BuildLogs } from './logs.ts'
 import { NodeBuilds } from './node-builds.ts'
 import { HeldImages } from './node-images.ts'
@@ -34,11 +34,13 @@ export function createReleaseImages(components: ImageComponents) {
     root: join(dataRoot, 'build', 'files'),
     clock,
     roomBytes: async () => roomOn(dataRoot),
+    makeRoom: (bytes) => components.disk.makeRoom(bytes),
   })
   const logs = new BuildLogs(components, join(dataRoot, 'build', 'logs'))
   const trees = new ProjectTrees(components, store)
   const parts: ImageParts = { ...components, store, logs, trees, proofs: new PossessionProofs(components) }
   return {
+    store,
     logs,
     trees,
     builds: new NodeBuilds(parts),

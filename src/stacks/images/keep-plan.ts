@@ -73,11 +73,13 @@ export function findObsolete(
   const isNeeded = (name: string): boolean => {
     if (building.includes(repositoryOf(name))) return true
     // The stages of the last build are the cache of the next one.
-    if (/:(cache|failed)-/.test(name)) return neededRepositories.has(repositoryOf(name))
+    if (isStageTag(name)) return neededRepositories.has(repositoryOf(name))
     return neededNames.has(name)
   }
   return names.filter((name) => !isNeeded(name))
 }
+
+export const isStageTag = (name: string): boolean => /:(cache|failed)-/.test(name)
 
 const repositoryOf = (name: string): string => name.replace(/[:@].*/, '')
 

@@ -3,14 +3,16 @@ import type { KeptImages } from '../../../proto/gen/builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { NOTHING } from '../../shared/peer/calls/declaration.ts'
 import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
+import { digestIn } from '../../shared/base/built-images.ts'
 import type { ImageParts } from './parts.ts'
-import { copyImage, digestIn } from './delivery.ts'
+import { copyImage } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { findObsolete, hasNoRegistry, planKeepers, type ImageInventory, type KeepPlan } from './keep-plan.ts'
 
 interface Inventory extends ImageInventory {
   readonly builtTags: readonly string[]
   readonly hasFiles: boolean
+  readonly isCrowded: boolean
 }
 
 /** One slow copy must not keep the others waiting for ever. The next round continues with the layers that have arrived. */
@@ -51,10 +53,10 @@ export class Keeper {
     return (await peers.askAll('images.list', {}, { signal })).flatMap(({ nodeId, reply }) => {
       if (reply === undefined) return []
       const isManager = peers.managers().includes(nodeId)
-      const { images, kept, builtTags, hasFiles } = reply
+      const { images, kept, builtTags, hasFiles, isCrowded = false } = reply
       const toSet = (list: typeof images) => new Set(list.map(({ digest }) => digest))
       const pulled = toSet(images.filter(({ isPulled }) => isPulled))
-      return { nodeId, isManager, digests: toSet(images), pulled, kept: new Set(kept), builtTags, hasFiles }
+      return { nodeId, isManager, digests: toSet(images), pulled, kept: new Set(kept), builtTags, hasFiles, isCrowded }
     })
   }
 
@@ -87,18 +89,21 @@ export class Keeper {
 /** Plans each digest once, under the name that it has in the newest release. */
 function planAll(kept: KeptImages, nodes: readonly Inventory[]): readonly KeepPlan[] {
   const namesByDigest = Map.groupBy(kept.references, digestIn)
-  return [...namesByDigest.values()].map(([reference = '']) => {
+  const spare = new Set(kept.spareImages)
+  return [...namesByDigest].map(([digest, [reference = '']]) => {
     const workerIds = kept.workers[reference]?.ids ?? []
-    return planKeepers(reference, nodes, [...kept.keeperIds, ...workerIds], kept.runners[reference]?.ids)
+    // A node that has just deleted a spare image must not get it back.
+    const willing = nodes.filter(({ isCrowded, digests }) => digests.has(digest) || !(isCrowded && spare.has(digest)))
+    return planKeepers(reference, willing, [...kept.keeperIds, ...workerIds], kept.runners[reference]?.ids)
   })
 }
 
 /** Most workers of a large cluster keep nothing for releases, and need no connection. */
-function needsOrder({ isManager, hasFiles, kept }: Inventory, { digests, obsolete }: KeepOrder): boolean {
-  return isManager || hasFiles || kept.size > 0 || digests.length > 0 || obsolete.length > 0
+function needsOrder({ isManager, hasFiles, isCrowded, kept }: Inventory, { digests, obsolete }: KeepOrder): boolean {
+  return isManager || hasFiles || isCrowded || kept.size > 0 || digests.length > 0 || obsolete.length > 0
 }
 
-function toOrder({ nodeId, builtTags }: Inventory, plans: readonly KeepPlan[], kept: KeptImages): KeepOrder {
+function toOrder({ nodeId, builtTags, digests, hasFiles }: Inventory, plans: readonly KeepPlan[], kept: KeptImages): KeepOrder {
   const own = plans.filter(({ keeperIds, newKeeperIds }) => [...keeperIds, ...newKeeperIds].includes(nodeId))
   return {
     digests: own.map(({ reference }) => digestIn(reference)),
@@ -106,5 +111,7 @@ function toOrder({ nodeId, builtTags }: Inventory, plans: readonly KeepPlan[], k
     stacks: kept.stacks,
     uploadScopes: kept.uploadScopes,
     logs: kept.workKeys,
+    spareImages: kept.spareImages.filter((digest) => digests.has(digest)),
+    spareTrees: hasFiles ? kept.spareTrees : [],
   }
 }

@@ -1,5 +1,5 @@
 /** What a build may use of its node. docs/reference/build.md lists the limits. */
-import { statfsSync, type StatsFs } from 'node:fs'
+import { statfsSync } from 'node:fs'
 import type { Node, StoredUser } from '../../../proto/gen/objects.ts'
 import { limitsOf } from '../../shared/access/index.ts'
 import type { HostConfig } from '../../shared/api-types/containers.ts'
@@ -17,11 +17,7 @@ const TIME_MS = 3_600_000
 const MAX_PROCESSES = 4_096
 /** A tenth of the default, so that tasks and the manager get the processor first. */
 const CPU_WEIGHT = 102
-/** The space that builds and uploads leave to Raft and to the tasks: a fixed amount, or a share of a small disk. */
-const RESERVE_BYTES = 2 ** 30
-const RESERVE_INODES = 100_000
-const RESERVE_SHARE = 0.1
-/** A fast disk writes 200 MB in this time, which is well within the reserve. */
+/** A fast disk writes 200 MB in this time. */
 const DISK_CHECK_MS = 100
 
 export function computeLimits({ description }: Node, deployer: StoredUser | undefined): BuildLimits {
@@ -36,13 +32,11 @@ export function computeLimits({ description }: Node, deployer: StoredUser | unde
   }
 }
 
-/** Returns the settings of the containers that execute RUN. @param roomBytes see `roomOn` */
+/** Returns the settings of the containers that execute RUN. */
 export function toHostConfig(
   { limits, extraHosts, shmBytes }: BuildOrder,
   network: string,
-  roomBytes: number,
 ): Partial<HostConfig> {
-  const fileBytes = Math.max(0, Math.floor(Math.min(limits.diskBytes, roomBytes)))
   return {
     NetworkMode: network,
     Memory: limits.memoryBytes,
@@ -52,7 +46,7 @@ export function toHostConfig(
     PidsLimit: MAX_PROCESSES,
     OomScoreAdj: 1_000,
     // `fallocate` fills a disk faster than any check can see.
-    Ulimits: [{ Name: 'fsize', Soft: fileBytes, Hard: fileBytes }],
+    Ulimits: [{ Name: 'fsize', Soft: limits.diskBytes, Hard: limits.diskBytes }],
     // The output may have secrets in it, and has no limit.
     LogConfig: { Type: 'none', Config: {} },
     ExtraHosts: extraHosts,
@@ -60,37 +54,23 @@ export function toHostConfig(
   }
 }
 
-/** Returns how many bytes may be written to the disk of a folder. Negative if its reserve is already touched. */
-export const roomOn = (folder: string): number => computeRoom(statfsSync(folder))
-
-/** Empty files take no blocks, but Raft cannot write without inodes either. A file system with `files: 0` has no such limit. */
-export function computeRoom({
-  blocks,
-  bavail,
-  bsize,
-  files,
-  ffree,
-}: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize' | 'files' | 'ffree'>): number {
-  if (ffree < Math.min(RESERVE_INODES, files * RESERVE_SHARE)) return -1
-  return bavail * bsize - Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
-}
-
 export const formatMebibytes = (bytes: number): string => `${Math.round(bytes / 2 ** 20)} MiB`
 
 /**
  * Returns a signal that aborts when a build has used up its time or its disk space. overlayfs has no quotas, so this
- * watches the disk's free space. Other writers count too.
+ * watches the disk's free space. Other writers count too. The builder itself guards the node's reserve.
  */
 export function watchLimits(clock: Clock, folder: string, { diskBytes, timeMs }: BuildLimits) {
   const abort = new AbortController()
-  const roomAtStart = roomOn(folder)
+  const measureFree = (): number => {
+    const { bavail, bsize } = statfsSync(folder)
+    return bavail * bsize
+  }
+  const freeAtStart = measureFree()
   const checkDisk = (): void => {
-    const room = roomOn(folder)
-    if (room < 0) abort.abort(resourceExhausted('no-space', "the node's disk is nearly full"))
-    else if (roomAtStart - room > diskBytes)
+    if (freeAtStart - measureFree() > diskBytes)
       abort.abort(resourceExhausted('build-too-large', `it has written more than ${formatMebibytes(diskBytes)}`))
   }
-  checkDisk()
   const timers = [
     clock.every(DISK_CHECK_MS, checkDisk),
     clock.after(timeMs, () =>

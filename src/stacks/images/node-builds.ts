@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import pLimit from 'p-limit'
 import type { Timer } from '../../shared/base/clock.ts'
-import { canceled, EssaimError, explainError, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
+import { canceled, explainError, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
 import { KeyedQueue, untilAborted } from '../../shared/base/lifecycle.ts'
 import { Checkouts } from '../file-trees/index.ts'
 import { BUILD_ORDER, type BuildEvent, type BuildOrder } from '../../shared/peer/calls/builds.ts'
@@ -21,7 +21,8 @@ const BUILDS_AT_ONCE = 2
 const ORPHAN_MS = 60_000
 const HEARTBEAT_MS = 2_000
 /** With these errors the build could succeed on another node, or in another attempt. */
-const FAULTS_OF_NODE = ['no-space', 'object-damaged', 'daemon-stops', 'image-not-found-yet', 'leader-gone']
+const FAULTS_OF_NODE = ['object-damaged', 'daemon-stops', 'image-not-found-yet', 'leader-gone']
+const FULL_DISK = ['no-space', 'file-too-large', 'ENOSPC']
 
 interface Job {
   readonly abort: AbortController
@@ -107,11 +108,12 @@ export class NodeBuilds {
     if (limit.activeCount >= BUILDS_AT_ONCE) output.write('Waiting for other builds on this node\n')
     try {
       // A cancelled build of the same stack may still be cleaning up.
-      return { built: await this.#stacks.run(order.stack, () => limit(run)) }
+      return { built: await this.#stacks.run(order.stack, () => limit(() => this.#parts.disk.withRoom(run))) }
     } catch (error) {
-      const isOfNode =
-        error instanceof EssaimError ? FAULTS_OF_NODE.includes(error.code) : systemErrorCode(error) === 'ENOSPC'
-      return { failure: { message: output.hide(explainError(error)), isOfNode } }
+      const code = systemErrorCode(error) ?? ''
+      const lacksSpace = FULL_DISK.includes(code)
+      const isOfNode = lacksSpace || FAULTS_OF_NODE.includes(code)
+      return { failure: { message: output.hide(explainError(error)), isOfNode, lacksSpace } }
     } finally {
       output.end()
     }

@@ -1,6 +1,6 @@
 /** What every node does for the images of releases: it fetches them, reports them, and keeps them. */
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
-import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
+import { BUILT_PREFIX, digestIn } from '../../shared/base/built-images.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
@@ -8,6 +8,7 @@ import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
 import { readMessage, sendMessage } from './frames.ts'
 import { readKept, writeKept } from './kept-file.ts'
+import { isStageTag } from './keep-plan.ts'
 
 /** The list of an order may be older than a log that has just begun. */
 const NEW_LOG_MS = 10 * 60_000
@@ -17,13 +18,13 @@ export const toScope = (stack: string, isOfDeployer: boolean): string => (isOfDe
 
 /** Fetches an image as a task would, so that the disk collection may remove it when nothing needs it. */
 export function fetchImage(
-  { images, blobSources, withRoom, nodeId }: ImageParts,
+  { images, blobSources, disk, nodeId }: ImageParts,
   { reference, registryAuth, ticket, nodeIds }: FetchOrder,
   options: { readonly signal?: AbortSignal; readonly platform?: string },
 ): Promise<ResolvedImage> {
   const otherIds = nodeIds.filter((id) => id !== nodeId())
   const peers = () => blobSources(otherIds, ticket)
-  return withRoom(() =>
+  return disk.withRoom(() =>
     images.ensure(reference, { ...options, policy: 'missing', auth: parseRegistryAuth(registryAuth), peers }),
   )
 }
@@ -37,6 +38,14 @@ export function listBuiltTags(images: ImageService): readonly string[] {
 
 export class HeldImages {
   readonly #parts: ImageParts
+  /** The digests of the last order's spare images. */
+  #spare: ReadonlySet<string> = new Set()
+  /**
+   * The leader reads its store after `list`, and then sends the order. So the order may not know what a release has asked
+   * for since that time.
+   */
+  #listedMs = 0
+  readonly #askedSinceList = new Set<string>()
 
   constructor(parts: ImageParts) {
     this.#parts = parts
@@ -46,11 +55,30 @@ export class HeldImages {
   find(reference: string): ReplyOf<'images.find'> {
     try {
       const { architecture, os, isPulled } = this.#parts.images.resolve(reference)
+      // A rollback asks before it uses an old image.
+      this.#askedSinceList.add(digestIn(reference))
+      this.#setSpare(this.#spare)
       return { image: { architecture, os, isPulled } }
     } catch (error) {
       if (hasCode(error, 'no-such-image')) return {}
       throw error
     }
+  }
+
+  #setSpare(digests: Iterable<string>): void {
+    this.#spare = new Set(digests).difference(this.#askedSinceList)
+    this.#parts.images.spare.set(this.#spare)
+  }
+
+  /** Removes the oldest stage that is kept as the cache of a build. Returns false if none can go. */
+  async removeOldestStage(): Promise<boolean> {
+    const { images } = this.#parts
+    for (const tag of listBuiltTags(images).filter(isStageTag).reverse()) {
+      // A running build may use it.
+      const removed = await images.remove(tag, { force: false, prune: true }).catch(() => [])
+      if (removed.length > 0) return true
+    }
+    return false
   }
 
   /** Serves `images.fetch`. */
@@ -60,12 +88,15 @@ export class HeldImages {
 
   /** Serves `images.list`. */
   list(): ReplyOf<'images.list'> {
-    const { images, dataRoot, store } = this.#parts
+    const { images, dataRoot, store, disk, clock } = this.#parts
+    this.#listedMs = clock.wallMs()
+    this.#askedSinceList.clear()
     return {
       images: images.digests(),
       kept: readKept(dataRoot),
       builtTags: listBuiltTags(images),
       hasFiles: store.isInUse,
+      isCrowded: disk.isCrowded,
     }
   }
 
@@ -73,8 +104,11 @@ export class HeldImages {
   async keep({ accept }: StreamContext): Promise<void> {
     const { images, dataRoot, store, builder, logs, clock } = this.#parts
     const socket = accept()
-    const { digests, obsolete, stacks, logs: keys, uploadScopes = [] } = await readMessage(socket, KEEP_ORDER)
+    const order = await readMessage(socket, KEEP_ORDER)
+    const { digests, obsolete, stacks, logs: keys, uploadScopes = [] } = order
     images.protect(digests)
+    this.#setSpare(order.spareImages ?? [])
+    await store.release(order.spareTrees ?? [], this.#listedMs)
     await writeKept(dataRoot, digests)
     sendMessage(socket, {})
     // The container of an ended task may still have an image. A later order names it again.
@@ -89,6 +123,7 @@ export class HeldImages {
   async leave(): Promise<void> {
     const { images, dataRoot, store, builder, logs } = this.#parts
     images.protect([])
+    this.#setSpare([])
     await writeKept(dataRoot, [])
     logs.keep([], Infinity)
     await builder.keepScopes([])

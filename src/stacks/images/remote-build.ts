@@ -148,9 +148,10 @@ async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, or
   }
 }
 
-function toError({ message, isOfNode }: NonNullable<BuildEvent['failure']>): Error {
+function toError({ message, isOfNode, lacksSpace = false }: NonNullable<BuildEvent['failure']>): Error {
   const text = toSafeText(message).slice(0, MAX_ERROR_LENGTH)
-  return isOfNode ? unavailable('node-failed', text) : failedPrecondition('build-failed', text)
+  const details = { facts: { lacksSpace } }
+  return isOfNode ? unavailable('node-failed', text, details) : failedPrecondition('build-failed', text, details)
 }
 
 /**

@@ -6,7 +6,7 @@ import { Printer } from '../../engine/build/printer.ts'
 import type { Checkouts } from '../file-trees/index.ts'
 import type { BuildOrder } from '../../shared/peer/calls/builds.ts'
 import type { ImageParts } from './parts.ts'
-import { formatMebibytes, roomOn, toHostConfig, watchLimits } from './limits.ts'
+import { formatMebibytes, toHostConfig, watchLimits } from './limits.ts'
 import { fetchImage, listBuiltTags, toScope } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
 
@@ -110,7 +110,6 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     container: toHostConfig(
       order,
       mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none',
-      roomOn(parts.dataRoot),
     ),
     allowsHostNetwork: false,
     credentials: async () => ({}),

@@ -112,6 +112,34 @@ describe('images from another node', () => {
     assert.equal(await taker.images.removeOldestOfTasks(Infinity), undefined, 'a user has tagged it')
   })
 
+  test('the image of an old release first loses its unpacked layers, which return when a container needs them', async () => {
+    const first = await openStore(place, 'packer')
+    const fetch = ({ images }: Store) => images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
+    await fetch(first)
+    const { Size } = first.images.inspect(imageId)
+    const whole = first.images.usage().LayersSize
+    assert.equal(first.images.spare.packOldest(), false, 'no leader has called it spare')
+    first.images.spare.set([target])
+    assert.equal((await first.images.prune(new Map([['dangling', ['false']]]), [target])).SpaceReclaimed, Size)
+    await first.images.stop()
+
+    const second = await openStore(place, 'packer')
+    const { images, snapshots } = second
+    assert.deepEqual([images.usage().LayersSize, images.inspect(imageId).Size], [whole - Size, Size])
+    assert.deepEqual((await images.check(new AbortController().signal)).Findings, [])
+    snapshots.mountRootfs(await snapshots.prepareRootfs('c', imageId))
+    assert.equal(images.usage().LayersSize, whole)
+    images.spare.set([target])
+    assert.equal(images.spare.packOldest(), false, 'a container has it')
+    await snapshots.remove('c')
+    assert.equal(await images.spare.removeOldest(), true)
+    assert.equal(images.usage().LayersSize, 0)
+
+    await fetch(second)
+    await images.tag(imageId, 'mine:1')
+    assert.equal(await images.spare.removeOldest(), false, 'a user has tagged it')
+  })
+
   test('a ticket grants access only to the blobs of its image, and an invalid one to none', async () => {
     await assert.rejects(peer(`good:${target}`).open(secret, { start: 0 }), /does not have/)
     await assert.rejects(peer('forged').open(target, { start: 0 }), /does not accept the ticket/)

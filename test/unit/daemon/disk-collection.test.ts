@@ -1,124 +1,101 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import fc from 'fast-check'
+import { DiskCollection, SPARE_KINDS, type SpareKind } from '../../../src/daemon/disk/collection.ts'
+import { registerSpareImages } from '../../../src/daemon/disk/spare-images.ts'
+import type { SpareImages } from '../../../src/runtime/image/contract.ts'
 import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
-import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
-interface Disk {
-  percent: number
-  readonly containers: readonly (readonly [id: string, minutesAgo: number, percent: number])[]
-  readonly images: readonly number[]
-  readonly busy?: string
-}
+type Piece = readonly [kind: SpareKind, percent: number]
 
-/**
- * Simulates a disk on which each container and image takes some percent. Returns what one round, or `work`, removed.
- */
-async function collect(
-  disk: Disk,
-  work = (collection: DiskCollection): Promise<unknown> => collection.run(),
-): Promise<readonly string[]> {
-  const clock = new ManualClock(Date.UTC(2026, 0, 1))
-  const removed: string[] = []
-  const images = [...disk.images]
-  const engine = {
-    endedTaskContainers: () =>
-      disk.containers.map(([id, minutes]) => ({ id, finishedMs: clock.wallMs() - minutes * 60_000 })),
-    remove: async (id: string) => {
-      if (id === disk.busy) throw conflict('removal-in-progress', 'somebody else removes it')
-      removed.push(id)
-      disk.percent -= disk.containers.find(([each]) => each === id)![2]
-    },
-  }
-  const removeOldestOfTasks = async (): Promise<string | undefined> => {
-    const size = images.shift()
-    if (size === undefined) return undefined
-    removed.push(`image of ${size}`)
-    disk.percent -= size
-    return 'id'
-  }
-  await work(
-    new DiskCollection(
-      { engine, images: { removeOldestOfTasks }, usage: async () => disk.percent, clock, logger: silentLogger },
-      85,
-    ),
-  )
-  return removed
-}
+const clock = new ManualClock(Date.UTC(2026, 0, 1))
+const NO_SPACE = resourceExhausted('no-space', 'no space left on device')
+const ONE_OF_EACH = SPARE_KINDS.map((kind): Piece => [kind, 1])
 
-test('nothing is removed below the threshold', async () => {
-  assert.deepEqual(await collect({ percent: 84, containers: [['a', 60, 1]], images: [1] }), [])
-})
-
-test('containers of ended tasks are removed first, oldest first, until there is enough space', async () => {
-  assert.deepEqual(
-    await collect({
-      percent: 86,
-      containers: [
-        ['a', 60, 4],
-        ['b', 50, 4],
-        ['c', 40, 4],
-      ],
-      images: [1],
-    }),
-    ['a', 'b'],
-  )
-})
-
-test('images of tasks are removed next; recently ended tasks are kept', async () => {
-  assert.deepEqual(
-    await collect({
-      percent: 90,
-      containers: [
-        ['a', 60, 1],
-        ['young', 5, 50],
-      ],
-      images: [3, 3, 9, 9],
-    }),
-    ['a', 'image of 3', 'image of 3', 'image of 9'],
-  )
-})
-
-test('on an almost full disk, the minimum age is one minute', async () => {
-  assert.deepEqual(
-    await collect({
-      percent: 97,
-      containers: [
-        ['a', 2, 20],
-        ['young', 0.5, 50],
-      ],
-      images: [],
-    }),
-    ['a'],
-  )
-})
-
-test('a pull that runs out of space is retried while something can be removed, even below the threshold', async () => {
-  const disk = { percent: 70, containers: [], images: [3, 3, 3, 3, 3, 3] }
-  const needs = (percent: number) => (collection: DiskCollection) =>
-    collection.withRoom(async () => {
-      if (disk.percent > 100 - percent) throw resourceExhausted('no-space', 'no space left on device')
+/** A disk of 100 blocks, on which each piece of spare data takes some. */
+function createDisk(percent: number, given: readonly Piece[], { totalBytes = 5e9, collectAt = 85 } = {}) {
+  const state = { percent, pieces: [...given], deleted: [] as string[] }
+  const measure = () => ({ blocks: 100, bsize: totalBytes / 100, bavail: 100 - state.percent, bfree: 100 - state.percent, files: 0, ffree: 0 })
+  const collection = new DiskCollection({ measure, settle: async () => undefined, clock, logger: silentLogger }, collectAt)
+  for (const kind of SPARE_KINDS.toReversed())
+    collection.register(kind, {
+      async yieldOne() {
+        const index = state.pieces.findIndex(([each]) => each === kind)
+        if (index === -1) return false
+        state.percent -= state.pieces.splice(index, 1)[0]![1]
+        state.deleted.push(kind)
+        return true
+      },
     })
-  assert.equal((await collect(disk, needs(40))).length, 4)
-  await assert.rejects(collect({ ...disk, images: [] }, needs(50)), /no space left/)
-  await assert.rejects(
-    collect(disk, (collection) => collection.withRoom(() => Promise.reject(conflict('other', 'something else')))),
-    /something else/,
-  )
+  return { state, collection }
+}
+
+const RUNS = [
+  ['nothing below the threshold', 84, {}, []],
+  ['only as much as is needed', 85, {}, SPARE_KINDS.slice(0, 5)],
+  ['neither logs nor restore points', 99, {}, SPARE_KINDS.slice(0, -2)],
+  ['only leftovers while a large disk has plenty of space', 90, { totalBytes: 1e12 }, ['ended-tasks', 'unused-images']],
+  ['nothing with --collect-at 0', 99, { collectAt: 0 }, []],
+] as const
+
+for (const [sentence, percent, options, deleted] of RUNS)
+  test(`the periodic run deletes ${sentence}`, async () => {
+    const { state, collection } = createDisk(percent, ONE_OF_EACH, options)
+    await collection.run()
+    assert.deepEqual(state.deleted, deleted)
+  })
+
+test('work succeeds if it fits without the spare data, and no kind yields while an earlier one is left', async () => {
+  const piece = fc.tuple(fc.constantFrom(...SPARE_KINDS), fc.integer({ min: 1, max: 5 }))
+  const property = fc.asyncProperty(fc.array(piece, { maxLength: 10 }), fc.nat(50), fc.nat(100), async (pieces, live, need) => {
+    const { state, collection } = createDisk(live + pieces.reduce((sum, [, size]) => sum + size, 0), pieces)
+    const work = collection.withRoom(async () => {
+      if (state.percent + need > 100) throw NO_SPACE
+    })
+    await (live + need <= 100 ? work : assert.rejects(work, NO_SPACE))
+    const inOrder = pieces.map(([kind]) => kind).sort((a, b) => SPARE_KINDS.indexOf(a) - SPARE_KINDS.indexOf(b))
+    assert.deepEqual(state.deleted, inOrder.slice(0, state.deleted.length))
+  })
+  await fc.assert(property)
 })
 
-test('concurrent removals cause no error', async () => {
-  assert.deepEqual(
-    await collect({
-      percent: 90,
-      containers: [
-        ['a', 60, 1],
-        ['b', 60, 20],
-      ],
-      images: [],
-      busy: 'a',
-    }),
-    ['b'],
-  )
+test('a build is not repeated for the space that its own cache has taken, nor after another error', async () => {
+  for (const error of [NO_SPACE, conflict('other', 'something else')]) {
+    const { state, collection } = createDisk(70, [])
+    let attempts = 0
+    const build = async () => {
+      attempts += 1
+      state.pieces.push(['build-caches', 20])
+      state.percent += 20
+      throw error
+    }
+    await assert.rejects(collection.withRoom(build), error)
+    assert.equal(attempts, 1)
+  }
 })
+
+test('a kind that cannot be deleted does not hold the next one back', async () => {
+  const { state, collection } = createDisk(95, [['restore-points', 9]])
+  collection.register('uploads', { yieldOne: () => Promise.reject(NO_SPACE) })
+  await collection.makeRoom(0)
+  assert.deepEqual(state.deleted, ['restore-points'])
+})
+
+for (const [percent, left] of [[90, ['busy', 'young', 'new']], [97, ['busy', 'new']]] as const)
+  test(`at ${percent} %, the containers of tasks stay if they are ${left.join(' or ')}, unless their release is old`, async () => {
+    const { collection } = createDisk(percent, [])
+    const minutesAgo = new Map(Object.entries({ busy: 60, old: 50, young: 5, new: 0.5, ofOldRelease: 0 }))
+    const engine = {
+      endedTaskContainers: () => [...minutesAgo].map(([id, minutes]) => ({ id, finishedMs: clock.wallMs() - minutes * 60_000 })),
+      async remove(id: string) {
+        if (id === 'busy') throw conflict('removal-in-progress', 'somebody else removes it')
+        minutesAgo.delete(id)
+      },
+    }
+    const spare: SpareImages = { set: () => undefined, listContainers: () => ['ofOldRelease'], measure: () => 0, packOldest: () => false, removeOldest: async () => false }
+    registerSpareImages(collection, { engine, images: { spare, removeOldestOfTasks: async () => undefined }, clock })
+    await collection.run()
+    assert.deepEqual([...minutesAgo.keys()], left)
+  })

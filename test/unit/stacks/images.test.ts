@@ -13,7 +13,7 @@ import { listKeepingManagers, listKeepingWorkers } from '../../../src/manager/st
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { deliver } from '../../../src/stacks/images/delivery.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../../src/stacks/images/keep-plan.ts'
-import { computeRoom } from '../../../src/stacks/images/limits.ts'
+import { computeRoom } from '../../../src/shared/base/disk-reserve.ts'
 import { RedactedOutput } from '../../../src/stacks/images/output.ts'
 import type { ImageParts } from '../../../src/stacks/images/parts.ts'
 import { SimClock } from '../../sim/clock.ts'

@@ -57,7 +57,7 @@ function listBuilders(view: ReadView, { stack, workersOnly }: BuildRights): Buil
 /**
  * Returns the node that should run a build now.
  *
- * @throws failed-precondition `no-such-platform`; `no-builder` if no node may build it; `no-build-node` if none of those
+ * @throws failed-precondition `no-such-platform`; `no-builder` if no node may build it; `no-space` or `no-build-node` if none of those
  * that may is ready; unavailable `no-other-node` if the build has failed on all of them
  */
 export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
@@ -79,12 +79,15 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
 const isReady = (node: Node, { level }: BuildPlace): boolean =>
   isUsable(node) && (node.description?.featureLevel ?? 0) >= level
 
+const toRefusalCode = (unready: readonly Node[]): string =>
+  unready.some(({ description }) => description?.diskNearlyFull) ? 'no-space' : 'no-build-node'
+
 /** Packing runs no code of the project, and its result fits every architecture. So the managers always do it. */
 function requirePackers(view: ReadView, place: BuildPlace): readonly Node[] {
   const managers = [...view.list('node')].filter((node) => isManager(node) && isReady(node, place))
   if (managers.length > 0) return managers
   throw failedPrecondition(
-    'no-build-node',
+    toRefusalCode([...view.list('node')].filter(isManager)),
     `cannot pack the mounted files of ${place.spec.service}: no manager is ready and has free disk space`,
   )
 }
@@ -101,12 +104,11 @@ function requireBuilders(view: ReadView, place: BuildPlace): readonly Node[] {
   if (![...view.list('node')].some(fits))
     throw failedPrecondition('no-such-platform', `${refusal}: the cluster has no ${architecture} node`)
   const advice = `an admin can allow a worker to build for this stack with "${formatBuilderCommand(findLabelledStack(view, place.stack))}"`
-  const names = [...builders.regular, ...builders.substitutes]
-    .filter(fits)
-    .map((node) => node.description?.hostname ?? node.id)
+  const fitting = [...builders.regular, ...builders.substitutes].filter(fits)
+  const names = fitting.map((node) => node.description?.hostname ?? node.id)
   if (names.length > 0) {
     const problem = `each of its builders (${names.join(', ')}) is down, has a full disk, or needs an upgrade`
-    throw failedPrecondition('no-build-node', `${refusal}: ${problem}; ${advice}`)
+    throw failedPrecondition(toRefusalCode(fitting), `${refusal}: ${problem}; ${advice}`)
   }
   const kind = place.workersOnly ? 'worker may build, and --workers-only excludes the managers' : 'node may build'
   throw failedPrecondition('no-builder', `${refusal}: no ${architecture} ${kind}; ${advice}`)

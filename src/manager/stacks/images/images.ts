@@ -5,6 +5,8 @@ import type { ReadView, WriteView } from '../../store/index.ts'
 export interface ImagesState {
   readonly state: 'running' | 'done' | 'failed'
   readonly error: string
+  /** A full disk is to blame for the error. */
+  readonly lacksSpace: boolean
   /** The builds run one after another, in this order. The delivery runs when all are `done`. */
   readonly builds: readonly {
     readonly service: string
@@ -41,23 +43,23 @@ export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): Se
 }
 
 /** Ends the work as failed, and forgets the secrets of builds that have not run. */
-export function endImages(view: WriteView, releaseId: string, error: string): void {
+export function endImages(view: WriteView, releaseId: string, error: string, lacksSpace = false): void {
   const images = view.get('releaseImages', releaseId)
   if (images === undefined || images.ended) return
   const builds = images.builds.map((build) => ({ ...build, spec: undefined }))
-  view.update('releaseImages', { ...images, builds, ended: true, error })
+  view.update('releaseImages', { ...images, builds, ended: true, error, ...(lacksSpace && { lacksSpace }) })
 }
 
 /** A release without builds and deliveries is `done`. */
 export function imagesState(view: ReadView, releaseId: string): ImagesState {
   const images = view.get('releaseImages', releaseId)
-  if (images === undefined) return { state: 'done', error: '', builds: [] }
+  if (images === undefined) return { state: 'done', error: '', lacksSpace: false, builds: [] }
   const builds = images.builds.map((build) => {
     const hostname = view.get('node', build.nodeId)?.description?.hostname
     const progress = hostname === undefined ? '' : `on ${hostname}`
     return { service: build.service, state: toBuildState(images, build), progress }
   })
-  return { state: toWorkState(images), error: images.error, builds }
+  return { state: toWorkState(images), error: images.error, lacksSpace: images.lacksSpace === true, builds }
 }
 
 function toWorkState({ ended, error }: ReleaseImages): ImagesState['state'] {

@@ -1,14 +1,19 @@
 /** Lists what the nodes must keep for the stored releases, and which nodes can take a copy. */
 import type { KeptImages } from '../../../../proto/gen/builds.ts'
-import { ReleaseOrigin, type Release, type ReleaseImages, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, type Release, type ReleaseImages, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
-import { toUploadScope } from '../../../shared/base/built-images.ts'
+import { digestIn, toUploadScope } from '../../../shared/base/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
+import { SPARE_IMAGES_LEVEL } from '../../../shared/base/feature-level.ts'
+import type { ReleaseContent } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 import { toWorkKey } from './work.ts'
 
+/** Keeps the orders to the nodes small. Further trees yield an hour after their last use. */
+const MAX_SPARE_TREES = 1_000
+
 export function listKeptImages(view: ReadView): KeptImages {
-  const releases = [...view.list('release')].sort((a, b) => b.createdAtMs - a.createdAtMs)
+  const releases = listNewestFirst(view)
   const carriedOut = releases.filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
   const works = [...view.list('releaseImages')]
   const builds = works.flatMap((work) => work.builds)
@@ -21,8 +26,48 @@ export function listKeptImages(view: ReadView): KeptImages {
     keeperIds: listKeepingManagers(view),
     workers: listNodesByImage(view, releases, listKeepingWorkers),
     runners: listNodesByImage(view, carriedOut, listRunners),
+    ...listSpare(view),
     building: builds.filter(({ spec }) => spec !== undefined).map(({ name }) => name),
   }
+}
+
+const listNewestFirst = (view: ReadView): readonly Release[] =>
+  [...view.list('release')].sort((a, b) => b.createdAtMs - a.createdAtMs)
+
+/** Returns what the nodes may delete when their space is short. */
+export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spareTrees'> {
+  if ((view.cluster()?.featureLevel ?? 0) < SPARE_IMAGES_LEVEL) return { spareImages: [], spareTrees: [] }
+  const releases = listNewestFirst(view)
+  const stacks = [...Map.groupBy(releases, ({ stack }) => stack).values()]
+  const needed = stacks.flatMap((ofStack) => listNeededReleases(view, ofStack))
+  const neededSpecs = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
+  const listImages = (of: readonly Release[], specs: readonly (ServiceSpec | undefined)[]): ReadonlySet<string> => {
+    const references = [...of.flatMap((release) => listReleaseImages(view, release)), ...specs.flatMap(listPinnedImages)]
+    return new Set(references.map(digestIn))
+  }
+  const listTrees = (of: readonly Release[]): ReadonlySet<string> => new Set(of.flatMap((release) => listUploads(view, release)))
+  return {
+    spareImages: [...listImages(releases, listServiceSpecs(view)).difference(listImages(needed, neededSpecs))].reverse(),
+    spareTrees: [...listTrees(releases).difference(listTrees(needed))].slice(0, MAX_SPARE_TREES).reverse(),
+  }
+}
+
+/** Returns those of a stack's releases that are in progress, the one that runs, and the last good one with other images. */
+function listNeededReleases(view: ReadView, releases: readonly Release[]): readonly Release[] {
+  const open = releases.filter(({ state }) => state === ReleaseState.RUNNING || state === ReleaseState.REVERTING)
+  const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
+  const [running, ...earlier] = complete.sort((a, b) => b.number - a.number)
+  if (running === undefined) return open
+  const listImages = (release: Release): readonly string[] => listReleaseSpecs(view, release).flatMap(listPinnedImages)
+  const runningImages = listImages(running)
+  const lastGood = earlier.findIndex((release) => listImages(release).some((image) => !runningImages.includes(image)))
+  // A release that has only scaled a service has no builds. The one before it knows the base images.
+  return [...open, running, ...(lastGood === -1 ? earlier : earlier.slice(0, lastGood + 1))]
+}
+
+function listUploads(view: ReadView, { id }: Release): readonly string[] {
+  const inputs = JSON.parse(view.get('releaseContent', id)?.inputsJson || '{}') as ReleaseContent['Inputs']
+  return Object.values(inputs).flatMap(({ Build, Shipped }) => [...(Build ? [Build] : []), ...Shipped].map(({ Context }) => Context))
 }
 
 const unique = (values: readonly string[]): readonly string[] => [...new Set(values)]

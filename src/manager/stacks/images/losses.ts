@@ -1,10 +1,12 @@
 /** Records which releases have lost an image, so that their history can say that they cannot return. */
 import { isDeepStrictEqual } from 'node:util'
-import { ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
+import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/access/index.ts'
 import { WHOLE_RESTORES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isJobMode } from '../../service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
+import { digestIn } from '../../../shared/base/built-images.ts'
+import { listSpare } from './kept.ts'
 
 /** Writes only the releases whose record changes, each in its own transaction. */
 export async function recordLosses(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
@@ -18,6 +20,21 @@ export async function recordLosses(store: Store, lost: ReadonlySet<string>, sign
     await store.update((view) => {
       const release = view.get('release', id)
       if (release !== undefined) view.update('release', { ...release, lostImages: listLost(view, release, lost) })
+    }, signal)
+  await recordLostBuilds(store, lost, signal)
+}
+
+/** Only spare images count. The others never yield, so their node or their backup can still bring them back. */
+async function recordLostBuilds(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
+  const spare = new Set(lost.size === 0 ? [] : store.view(listSpare).spareImages)
+  const isLost = ({ image }: ImageBuild): true | undefined => (lost.has(image) && spare.has(digestIn(image))) || undefined
+  const all = store.view((view) => [...view.list('releaseImages')])
+  const outdated = all.filter(({ builds }) => builds.some((build) => build.lost !== isLost(build)))
+  for (const { id } of outdated)
+    await store.update((view) => {
+      const images = view.get('releaseImages', id)
+      if (images === undefined) return
+      view.update('releaseImages', { ...images, builds: images.builds.map((build) => ({ ...build, lost: isLost(build) })) })
     }, signal)
 }
 

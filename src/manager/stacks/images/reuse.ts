@@ -52,7 +52,7 @@ function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild 
 function findReusable(context: BuildContext, spec: BuildSpec, users: readonly ServiceSpec[]): ImageBuild | undefined {
   if (spec.noCache || spec.pull) return undefined
   const build = findNewest(context, spec, users)
-  if (build === undefined || seemsLost(context.view, build, users)) return undefined
+  if (build === undefined || build.lost || seemsLost(context.view, build, users)) return undefined
   return fitsNodes(context.view, spec, build, users) ? build : undefined
 }
 

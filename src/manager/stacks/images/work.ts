@@ -12,7 +12,7 @@ import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../
 import { ADMIN, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
 import { toUploadScope } from '../../../shared/base/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import { AUTHORS_LEVEL, OLDEST_LEVEL } from '../../../shared/base/feature-level.ts'
+import { AUTHORS_LEVEL, OLDEST_LEVEL, SPARE_IMAGES_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
@@ -125,6 +125,9 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
       break
     case 'delivered':
       view.update('releaseImages', { ...images, ended: true })
+      break
+    case 'noSpace':
+      endImages(view, images.id, result.value, (view.cluster()?.featureLevel ?? 0) >= SPARE_IMAGES_LEVEL)
       break
     case 'error':
       endImages(view, images.id, result.value)

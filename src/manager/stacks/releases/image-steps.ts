@@ -8,15 +8,16 @@ import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
 
 export function followBuild(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
-  const { builds, state, error } = imagesState(run.view, run.release.id)
+  const { builds, state, error, lacksSpace } = imagesState(run.view, run.release.id)
   const ownStates = builds.filter(({ service }) => service === step.name).map((build) => build.state)
+  if (ownStates.includes('failed') && lacksSpace) return failed({ code: 'disk-full', quote: error }, step.name)
   if (ownStates.includes('failed')) return failed({ code: 'build-failed', service: step.name, quote: error }, step.name)
 
   // If the build of another service has failed, its own step reports that.
   const hasFailedAsWhole = state === 'failed' && builds.every((build) => build.state !== 'failed')
   if (ownStates.every((each) => each === 'done')) run.end(step)
   else if (step.state === StepState.PENDING && ownStates.includes('running')) run.start(step)
-  else if (hasFailedAsWhole) return failed({ code: 'images-failed', quote: error })
+  else if (hasFailedAsWhole) return failed({ code: lacksSpace ? 'disk-full' : 'images-failed', quote: error })
   return CONTINUE
 }
 
@@ -25,8 +26,8 @@ export function followDistribution(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
   if (step.state === StepState.PENDING) run.start(step)
   const { view, content } = run
-  const { state, error } = imagesState(view, content.id)
-  if (state === 'failed') return failed({ code: 'images-failed', quote: error })
+  const { state, error, lacksSpace } = imagesState(view, content.id)
+  if (state === 'failed') return failed({ code: lacksSpace ? 'disk-full' : 'images-failed', quote: error })
   if (state !== 'done') return CONTINUE
 
   run.end(step)

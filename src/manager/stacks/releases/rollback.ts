@@ -12,6 +12,7 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, runsDatabase } from '../../volumes/index.ts'
+import { hasImageBackup } from '../../backup/index.ts'
 import { describeSchemaDifferences } from './data-history.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
@@ -45,6 +46,8 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   if (number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
+  if (images.some((image) => target.lostImages.includes(image) && !hasImageBackup(view, image)))
+    throw refuse(target, 'no node that answers has its images any more; deploy the files of that release instead')
   for (const { name, spec } of entries) {
     requireConfigs(draft, target, spec)
     if (runsOnce(spec) || isAtRest(view, findService(view, stack, name), spec)) draft.untouched.add(name)

@@ -6,6 +6,7 @@ import { messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
+import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import type { ArchiveLimits, JobReport } from './contract.ts'
 import { readJsonLines, type LogJobs } from './jobs.ts'
 import { formatFolderName, formatSegmentName, listNames, measureRoom, readFirstNs } from './layout.ts'
@@ -14,6 +15,7 @@ import { formatFolderName, formatSegmentName, listNames, measureRoom, readFirstN
 const PROMPT_BYTES = 2 ** 20
 const SMALL_FILES_MS = 5 * 60_000
 const FULL_DISK_MS = 10_000
+const SHRINK_TIMEOUT_MS = 60_000
 /** Without new files, only age deletes any. */
 const IDLE_MS = 3_600_000
 
@@ -28,6 +30,7 @@ export class LogArchive {
   readonly #components: ArchiveComponents
   readonly #limits: ArchiveLimits
   readonly #loop: ReconcileLoop
+  readonly #tidying = new SerialQueue()
   /** Bytes that were added since the last `tidy` job began. The previous essaimd may have left some. */
   #newBytes = 1
   #tidiedMs: number
@@ -84,13 +87,22 @@ export class LogArchive {
     this.#isClosed = false
   }
 
+  /** Deletes so many bytes of the oldest logs, because other work needs the space. */
+  async shrink(yieldBytes: number): Promise<void> {
+    if ((await listNames(this.folder)).length === 0) return
+    await this.#tidying.run(() => this.#tidy({ ...this.#limits, yieldBytes }, AbortSignal.timeout(SHRINK_TIMEOUT_MS)))
+  }
+
   async #maybeTidy(signal: AbortSignal): Promise<void> {
-    const { clock, jobs } = this.#components
     if (!(await this.#isDue())) return
     this.#newBytes = 0
-    this.#tidiedMs = clock.monotonicMs()
+    this.#tidiedMs = this.#components.clock.monotonicMs()
+    await this.#tidying.run(() => this.#tidy(this.#limits, signal))
+  }
+
+  async #tidy(limits: ArchiveLimits, signal: AbortSignal): Promise<void> {
     let last: JobReport = {}
-    const job = jobs.start({ kind: 'tidy', folder: this.folder, limits: this.#limits }, signal)
+    const job = this.#components.jobs.start({ kind: 'tidy', folder: this.folder, limits }, signal)
     for await (const report of readJsonLines<JobReport>(job.output)) {
       if (report.problem !== undefined) throw new Error(report.problem)
       last = { ...last, ...report }

@@ -91,6 +91,8 @@ export interface JobReport {
 }
 
 export interface ArchiveLimits {
+  /** Deletes at least so many bytes, and compresses nothing. */
+  readonly yieldBytes?: number
   readonly maxBytes: number
   readonly maxAgeMs: number
 }

@@ -9,15 +9,13 @@ import { readdir, statfs, type FileHandle } from 'node:fs/promises'
 import { constants, gunzipSync } from 'node:zlib'
 import { systemErrorCode } from '../../../shared/base/errors.ts'
 import { parseTimestampNs } from '../../../runtime/log/format.ts'
+import { computeRoom } from '../../../shared/base/disk-reserve.ts'
 import type { StoredService } from './contract.ts'
 
 /** The kernel takes modification times from a clock that may be a tick behind that of the lines. */
 export const MTIME_LAG_MS = 20
 /** A longer label would not fit into a folder's name. It is left out, so that only admins see such logs. */
 const MAX_STACK_LENGTH = 128
-/** The archive gives way when less than both of these is free. */
-const RESERVE_SHARE = 0.15
-const RESERVE_BYTES = 2 * 2 ** 30
 const HEAD_BYTES = 1_024
 
 /** `.log` and `.log.gz` are as the engine wrote them. `blocks.ts` describes `.log.zst`. */
@@ -90,6 +88,5 @@ export async function readFirstNs(handle: FileHandle, isGzip: boolean): Promise<
 
 /** Returns how many more bytes the archive may take from its disk. If negative, it has to free that many. */
 export async function measureRoom(path: string): Promise<number> {
-  const { blocks, bavail, bsize } = await statfs(path)
-  return bavail * bsize - Math.min(blocks * bsize * RESERVE_SHARE, RESERVE_BYTES)
+  return computeRoom(await statfs(path))
 }

@@ -24,6 +24,10 @@ interface FoundFile extends KeptFile {
 
 /** Returns the number of files that are left to compress. It can be killed at any moment. */
 export async function tidy(archive: string, limits: ArchiveLimits, clock: Clock): Promise<number> {
+  if (limits.yieldBytes !== undefined) {
+    await deleteFiles(archive, limits, clock)
+    return 0
+  }
   const untilMs = clock.monotonicMs() + MAX_COMPRESS_MS
   let postponed = 0
   // Deleting comes first only on a full disk, because a file that is not compressed yet counts with its whole size.
@@ -69,11 +73,11 @@ async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment
   await rm(path)
 }
 
-async function deleteFiles(archive: string, { maxBytes, maxAgeMs }: ArchiveLimits, clock: Clock): Promise<void> {
+async function deleteFiles(archive: string, { maxBytes, maxAgeMs, yieldBytes = 0 }: ArchiveLimits, clock: Clock): Promise<void> {
   const files = await listFiles(archive)
   const usedBytes = files.reduce((sum, { bytes }) => sum + Math.max(bytes, MIN_FILE_BYTES), 0)
   const limits = {
-    maxBytes: Math.min(maxBytes, usedBytes + (await measureRoom(archive))),
+    maxBytes: Math.min(maxBytes, usedBytes - yieldBytes, usedBytes + (await measureRoom(archive))),
     oldestMs: clock.wallMs() - maxAgeMs,
   }
   const deleted = planDeletions(files, limits)

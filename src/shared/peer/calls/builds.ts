@@ -46,7 +46,7 @@ export type BuildOrder = MessageOf<typeof BUILD_ORDER>
 export const BUILD_EVENT = z.object({
   log: z.optional(z.string()),
   built: z.optional(z.object({ digest: DIGEST, architecture: z.string().check(z.regex(/^\w{1,16}$/)) })),
-  failure: z.optional(z.object({ message: z.string(), isOfNode: z.boolean() })),
+  failure: z.optional(z.object({ message: z.string(), isOfNode: z.boolean(), lacksSpace: z.optional(z.boolean()) })),
 })
 export type BuildEvent = MessageOf<typeof BUILD_EVENT>
 
@@ -61,6 +61,9 @@ export const KEEP_ORDER = z.object({
   logs: listOf(KEY),
   /** The uploads to keep besides those of the stacks' admins. */
   uploadScopes: z.optional(TEXTS),
+  /** What only old releases need, the oldest first. It yields when space is short. */
+  spareImages: z.optional(listOf(DIGEST)),
+  spareTrees: z.optional(listOf(DIGEST)),
 })
 export type KeepOrder = MessageOf<typeof KEEP_ORDER>
 
@@ -100,6 +103,8 @@ export const BUILD_CALLS = {
       kept: listOf(DIGEST),
       builtTags: TEXTS,
       hasFiles: z.boolean(),
+      /** The node wants no copies of spare images. */
+      isCrowded: z.optional(z.boolean()),
     }),
   },
   'images.keep': { callers: MANAGERS, request: NOTHING, reply: 'stream' },

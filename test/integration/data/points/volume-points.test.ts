@@ -52,6 +52,7 @@ async function open(): Promise<void> {
     },
     measureDisk: () => diskSpace(dataRoot),
     freeCaches: async () => rmSync(join(dataRoot, 'cache'), { force: true }),
+    measureCaches: async () => statSync(join(dataRoot, 'cache'), { throwIfNoEntry: false })?.size ?? 0,
     makeRoom: () => Promise.resolve(),
   })
   points.follow()

@@ -1,0 +1,87 @@
+/** Answers `system df`, so that its parts add up to what is in use on the disk. */
+import { statSync } from 'node:fs'
+import { join } from 'node:path'
+import type { RestorePoints } from '../../data/points/index.ts'
+import type { Builder } from '../../engine/build/index.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import { runFileJob } from '../../runtime/file-jobs/index.ts'
+import type { ImageService } from '../../runtime/image/index.ts'
+import type { VolumeService } from '../../runtime/volume/contract.ts'
+import type { BuildCacheRecord, DiskUsage, NodeDiskUsage } from '../../shared/api-types/system.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { ignoreErrno } from '../../shared/base/errors.ts'
+import { diskSpace } from './watch.ts'
+
+interface UsageParts {
+  readonly dataRoot: string
+  readonly clock: Clock
+  readonly builder: Pick<Builder, 'cache'>
+  readonly engine: Pick<ContainerEngine, 'list'>
+  readonly images: Pick<ImageService, 'usage'>
+  readonly volumes: Pick<VolumeService, 'usage'>
+  readonly points: Pick<RestorePoints, 'space'>
+}
+
+const LOG_FOLDERS = ['containers', 'log-archive', 'access-logs', 'build/logs', 'build/history']
+const STATE_FOLDERS = ['swarm', 'worker', 'timeline', 'metrics', 'events']
+const UPLOAD_FOLDER = 'build/files'
+
+export async function measureDiskUsage(parts: UsageParts, types: ReadonlySet<string>): Promise<DiskUsage> {
+  const { engine, images, volumes, points } = parts
+  const wantsAll = ['container', 'image', 'volume', 'build-cache'].every((type) => types.has(type))
+  const [Containers, Volumes, BuildCache, Disk] = await Promise.all([
+    types.has('container') ? engine.list({ all: true, size: true, filters: new Map() }) : [],
+    types.has('volume') ? volumes.usage() : [],
+    types.has('build-cache') ? listBuildCache(parts) : [],
+    wantsAll ? measureNode(parts) : undefined,
+  ])
+  const kept = types.has('volume') ? points.space.listUsage() : []
+  return {
+    ...(kept.length > 0 && { RestorePoints: kept }),
+    ...(types.has('image') ? images.usage() : { LayersSize: 0, Images: [] }),
+    Containers,
+    Volumes,
+    BuildCache,
+    BuilderSize: BuildCache.reduce((sum, { Shared, Size }) => sum + (Shared ? 0 : Size), 0),
+    Disk,
+  }
+}
+
+async function listBuildCache(parts: UsageParts): Promise<readonly BuildCacheRecord[]> {
+  const records = await parts.builder.cache()
+  const folder = statSync(join(parts.dataRoot, UPLOAD_FOLDER), { throwIfNoEntry: false })
+  if (folder === undefined) return records
+  const uploads: BuildCacheRecord = {
+    ID: 'uploads',
+    Type: 'source.local',
+    Description: 'uploaded files of stacks',
+    // No prune removes them.
+    InUse: true,
+    Shared: false,
+    Size: await measureFolders(parts, [UPLOAD_FOLDER]),
+    CreatedAt: folder.mtime.toISOString(),
+    LastUsedAt: null,
+    UsageCount: 1,
+  }
+  return [...records, uploads]
+}
+
+async function measureNode(parts: UsageParts): Promise<NodeDiskUsage> {
+  const { totalBytes, freeBytes } = await diskSpace(parts.dataRoot)
+  return {
+    Size: totalBytes,
+    Used: totalBytes - freeBytes,
+    Logs: await measureFolders(parts, LOG_FOLDERS),
+    State: await measureFolders(parts, STATE_FOLDERS),
+  }
+}
+
+async function measureFolders({ dataRoot, clock }: UsageParts, folders: readonly string[]): Promise<number> {
+  let bytes = 0
+  for (const folder of folders) {
+    const request = { root: join(dataRoot, folder), sinceMs: 0 }
+    const written = await runFileJob('measureWritten', request, { mayHang: false, clock }).catch(ignoreErrno('ENOENT'))
+    bytes += written?.bytes ?? 0
+  }
+  return bytes
+}
