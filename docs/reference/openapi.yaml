@@ -2640,6 +2640,24 @@ components:
       required:
         - Entries
         - Warnings
+    AdditionalContext:
+      anyOf:
+        - $ref: "#/components/schemas/UploadedContext"
+        - type: object
+          properties:
+            Image:
+              type: string
+          required:
+            - Image
+          additionalProperties: false
+        - type: object
+          properties:
+            Base:
+              type: string
+          required:
+            - Base
+          additionalProperties: false
+      description: Files, the name of an image, or the `Name` of one of the build's `Bases`.
     AlertCreateRequest:
       type: object
       properties:
@@ -2973,6 +2991,76 @@ components:
         - Warning
         - Backups
       description: The cluster's state, its images, or a volume.
+    BaseBuild:
+      type: object
+      properties:
+        Context:
+          type: string
+          pattern: ^sha256:[a-f0-9]{64}$
+          description: The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload.
+        Paths:
+          description: The tree has only the files of these sources of the Dockerfile. A build that reads others fails.
+          type: array
+          items:
+            type: string
+        Contexts:
+          description: Each replaces the image or stage of its name, in `FROM` and `--from`.
+          type: object
+          additionalProperties:
+            $ref: "#/components/schemas/AdditionalContext"
+        Dockerfile:
+          type: string
+          minLength: 1
+          maxLength: 131072
+          description: The text of the Dockerfile.
+        Args:
+          type: object
+          additionalProperties:
+            type: string
+        Target:
+          type: string
+        Labels:
+          type: object
+          additionalProperties:
+            type: string
+        Secrets:
+          description: "For `RUN --mount=type=secret,id=ID`: the data of each ID, in base64. The cluster forgets it after the
+            build."
+          type: object
+          additionalProperties:
+            type: string
+            format: base64
+            contentEncoding: base64
+        ExtraHosts:
+          description: As `host:address`.
+          type: array
+          items:
+            type: string
+        Network:
+          type: string
+          const: none
+        ShmSize:
+          description: In bytes.
+          type: integer
+          minimum: 0
+          format: int64
+        Platform:
+          description: "Such as `linux/arm64`. Default: that of the nodes on which the service can run."
+          type: string
+          pattern: ^linux\/\w+(\/\w+)?$
+        NoCache:
+          type: boolean
+        Pull:
+          type: boolean
+        Name:
+          type: string
+          maxLength: 128
+          description: That of its service, which need not be in the release. A release builds each name once.
+      required:
+        - Context
+        - Dockerfile
+        - Name
+      additionalProperties: false
     Cause:
       type: object
       properties:
@@ -4477,6 +4565,16 @@ components:
           type: string
           pattern: ^sha256:[a-f0-9]{64}$
           description: The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload.
+        Paths:
+          description: The tree has only the files of these sources of the Dockerfile. A build that reads others fails.
+          type: array
+          items:
+            type: string
+        Contexts:
+          description: Each replaces the image or stage of its name, in `FROM` and `--from`.
+          type: object
+          additionalProperties:
+            $ref: "#/components/schemas/AdditionalContext"
         Dockerfile:
           type: string
           minLength: 1
@@ -4500,11 +4598,6 @@ components:
             type: string
             format: base64
             contentEncoding: base64
-        RegistryAuth:
-          description: The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`.
-          type: object
-          additionalProperties:
-            type: string
         ExtraHosts:
           description: As `host:address`.
           type: array
@@ -4526,6 +4619,17 @@ components:
           type: boolean
         Pull:
           type: boolean
+        RegistryAuth:
+          description: The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`.
+          type: object
+          additionalProperties:
+            type: string
+        Bases:
+          description: The other builds of the project that it needs. Each may use those before it.
+          maxItems: 20
+          type: array
+          items:
+            $ref: "#/components/schemas/BaseBuild"
       required:
         - Context
         - Dockerfile
@@ -4591,6 +4695,11 @@ components:
                 items:
                   $ref: "#/components/schemas/ShippedPath"
           description: "By service: the uploaded files from which its images were made."
+        NeedsWholeContext:
+          description: "By service: whether its builds need their whole contexts. One whose build has not ended is missing."
+          type: object
+          additionalProperties:
+            type: boolean
       required:
         - Sources
         - Specs
@@ -5153,7 +5262,7 @@ components:
           description: Without the branch.
         Branch:
           type: string
-          description: Empty until the server has named its default branch.
+          description: Empty until the server has named its default branch. A tag is `refs/tags/NAME`.
         Files:
           type: array
           items:
@@ -5211,7 +5320,7 @@ components:
       type: object
       properties:
         URL:
-          description: "`https://…`, `ssh://…` or `git@host:path`, with an optional `#branch`. Another address drops all
+          description: "`https://…`, `ssh://…` or `git@host:path`, with an optional `#branch` or `#tag`. Another address drops all
             credentials."
           type: string
         Files:
@@ -5317,6 +5426,11 @@ components:
               - Name
               - Driver
           description: All networks of the cluster that the user sees.
+        WholeContexts:
+          description: The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do.
+          type: array
+          items:
+            type: string
       required:
         - Specs
         - EarlierSpecs
@@ -5534,6 +5648,21 @@ components:
         - Step
         - Result
         - Detail
+    UploadedContext:
+      type: object
+      properties:
+        Context:
+          type: string
+          pattern: ^sha256:[a-f0-9]{64}$
+          description: The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload.
+        Paths:
+          description: The tree has only the files of these sources of the Dockerfile. A build that reads others fails.
+          type: array
+          items:
+            type: string
+      required:
+        - Context
+      additionalProperties: false
     Usage:
       type: object
       propertyNames:

@@ -59,9 +59,16 @@ export interface BuildStep {
   readonly hasBegun: boolean;
   /** Whose uploads have the context: see `toUploadScope`. */
   readonly uploadScope: string;
+  /** The images of the earlier builds that `spec.contexts` names, by their placeholders. */
+  readonly parents: { [key: string]: string };
 }
 
 export interface BuildStep_KnownBasesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface BuildStep_ParentsEntry {
   readonly key: string;
   readonly value: string;
 }
@@ -379,6 +386,7 @@ function createBaseBuildStep(): BuildStep {
     architecture: "",
     hasBegun: false,
     uploadScope: "",
+    parents: {},
   };
 }
 
@@ -414,6 +422,9 @@ export const BuildStep = {
     if (message.uploadScope !== "") {
       writer.uint32(722).string(message.uploadScope);
     }
+    Object.entries(message.parents).forEach(([key, value]) => {
+      BuildStep_ParentsEntry.encode({ key: key as any, value }, writer.uint32(730).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -497,6 +508,16 @@ export const BuildStep = {
 
           message.uploadScope = reader.string();
           continue;
+        case 91:
+          if (tag !== 730) {
+            break;
+          }
+
+          const entry91 = BuildStep_ParentsEntry.decode(reader, reader.uint32());
+          if (entry91.value !== undefined) {
+            message.parents[entry91.key] = entry91.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -531,6 +552,12 @@ export const BuildStep = {
     message.architecture = object.architecture ?? "";
     message.hasBegun = object.hasBegun ?? false;
     message.uploadScope = object.uploadScope ?? "";
+    message.parents = Object.entries(object.parents ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
     return message;
   },
 };
@@ -585,6 +612,62 @@ export const BuildStep_KnownBasesEntry = {
   },
   fromPartial(object: DeepPartial<BuildStep_KnownBasesEntry>): BuildStep_KnownBasesEntry {
     const message = createBaseBuildStep_KnownBasesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildStep_ParentsEntry(): BuildStep_ParentsEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildStep_ParentsEntry = {
+  encode(message: BuildStep_ParentsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildStep_ParentsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildStep_ParentsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildStep_ParentsEntry>): BuildStep_ParentsEntry {
+    return BuildStep_ParentsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildStep_ParentsEntry>): BuildStep_ParentsEntry {
+    const message = createBaseBuildStep_ParentsEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
     return message;

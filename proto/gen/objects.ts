@@ -1120,6 +1120,12 @@ export interface BuildSpec {
   readonly extraHosts: readonly string[];
   readonly noNetwork: boolean;
   readonly shmBytes: number;
+  /** Absent if `context` has all files. */
+  readonly part:
+    | ContextPart
+    | undefined;
+  /** By the name of the image or stage that each replaces. */
+  readonly contexts: { [key: string]: NamedBuildContext };
 }
 
 export interface BuildSpec_ArgsEntry {
@@ -1140,6 +1146,26 @@ export interface BuildSpec_SecretsEntry {
 export interface BuildSpec_RegistryAuthEntry {
   readonly key: string;
   readonly value: string;
+}
+
+export interface BuildSpec_ContextsEntry {
+  readonly key: string;
+  readonly value: NamedBuildContext | undefined;
+}
+
+/** The paths and patterns for which a tree has the files. */
+export interface ContextPart {
+  readonly paths: readonly string[];
+}
+
+export interface NamedBuildContext {
+  readonly source?:
+    | { readonly $case: "tree"; readonly value: string }
+    | { readonly $case: "image"; readonly value: string }
+    | { readonly $case: "build"; readonly value: string }
+    | undefined;
+  /** For a tree. */
+  readonly part: ContextPart | undefined;
 }
 
 /** The work on the images of a release: first the builds, then the delivery of all images to the nodes. */
@@ -1179,7 +1205,13 @@ export interface ImageBuild {
     | string
     | undefined;
   /** The image has yielded on all nodes, so no release can use it again. */
-  readonly lost?: boolean | undefined;
+  readonly lost?:
+    | boolean
+    | undefined;
+  /** The images of the release's other builds from which it was made. */
+  readonly parents: readonly string[];
+  /** A base image has ONBUILD instructions, which may read any file. Absent until that is known, and in old builds. */
+  readonly hasTriggers?: boolean | undefined;
 }
 
 export interface ImageBuild_BasesEntry {
@@ -8950,6 +8982,8 @@ function createBaseBuildSpec(): BuildSpec {
     extraHosts: [],
     noNetwork: false,
     shmBytes: 0,
+    part: undefined,
+    contexts: {},
   };
 }
 
@@ -9000,6 +9034,12 @@ export const BuildSpec = {
     if (message.shmBytes !== 0) {
       writer.uint32(120).int64(message.shmBytes);
     }
+    if (message.part !== undefined) {
+      ContextPart.encode(message.part, writer.uint32(722).fork()).ldelim();
+    }
+    Object.entries(message.contexts).forEach(([key, value]) => {
+      BuildSpec_ContextsEntry.encode({ key: key as any, value }, writer.uint32(730).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -9127,6 +9167,23 @@ export const BuildSpec = {
 
           message.shmBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 90:
+          if (tag !== 722) {
+            break;
+          }
+
+          message.part = ContextPart.decode(reader, reader.uint32());
+          continue;
+        case 91:
+          if (tag !== 730) {
+            break;
+          }
+
+          const entry91 = BuildSpec_ContextsEntry.decode(reader, reader.uint32());
+          if (entry91.value !== undefined) {
+            message.contexts[entry91.key] = entry91.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9179,6 +9236,18 @@ export const BuildSpec = {
     message.extraHosts = object.extraHosts?.map((e) => e) || [];
     message.noNetwork = object.noNetwork ?? false;
     message.shmBytes = object.shmBytes ?? 0;
+    message.part = (object.part !== undefined && object.part !== null)
+      ? ContextPart.fromPartial(object.part)
+      : undefined;
+    message.contexts = Object.entries(object.contexts ?? {}).reduce<{ [key: string]: NamedBuildContext }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = NamedBuildContext.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
     return message;
   },
 };
@@ -9407,6 +9476,197 @@ export const BuildSpec_RegistryAuthEntry = {
   },
 };
 
+function createBaseBuildSpec_ContextsEntry(): BuildSpec_ContextsEntry {
+  return { key: "", value: undefined };
+}
+
+export const BuildSpec_ContextsEntry = {
+  encode(message: BuildSpec_ContextsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      NamedBuildContext.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildSpec_ContextsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildSpec_ContextsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = NamedBuildContext.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildSpec_ContextsEntry>): BuildSpec_ContextsEntry {
+    return BuildSpec_ContextsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildSpec_ContextsEntry>): BuildSpec_ContextsEntry {
+    const message = createBaseBuildSpec_ContextsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? NamedBuildContext.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseContextPart(): ContextPart {
+  return { paths: [] };
+}
+
+export const ContextPart = {
+  encode(message: ContextPart, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.paths) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ContextPart {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseContextPart() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.paths.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ContextPart>): ContextPart {
+    return ContextPart.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ContextPart>): ContextPart {
+    const message = createBaseContextPart() as any;
+    message.paths = object.paths?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseNamedBuildContext(): NamedBuildContext {
+  return { source: undefined, part: undefined };
+}
+
+export const NamedBuildContext = {
+  encode(message: NamedBuildContext, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    switch (message.source?.$case) {
+      case "tree":
+        writer.uint32(10).string(message.source.value);
+        break;
+      case "image":
+        writer.uint32(18).string(message.source.value);
+        break;
+      case "build":
+        writer.uint32(26).string(message.source.value);
+        break;
+    }
+    if (message.part !== undefined) {
+      ContextPart.encode(message.part, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NamedBuildContext {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNamedBuildContext() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.source = { $case: "tree", value: reader.string() };
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.source = { $case: "image", value: reader.string() };
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.source = { $case: "build", value: reader.string() };
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.part = ContextPart.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NamedBuildContext>): NamedBuildContext {
+    return NamedBuildContext.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NamedBuildContext>): NamedBuildContext {
+    const message = createBaseNamedBuildContext() as any;
+    if (object.source?.$case === "tree" && object.source?.value !== undefined && object.source?.value !== null) {
+      message.source = { $case: "tree", value: object.source.value };
+    }
+    if (object.source?.$case === "image" && object.source?.value !== undefined && object.source?.value !== null) {
+      message.source = { $case: "image", value: object.source.value };
+    }
+    if (object.source?.$case === "build" && object.source?.value !== undefined && object.source?.value !== null) {
+      message.source = { $case: "build", value: object.source.value };
+    }
+    message.part = (object.part !== undefined && object.part !== null)
+      ? ContextPart.fromPartial(object.part)
+      : undefined;
+    return message;
+  },
+};
+
 function createBaseReleaseImages(): ReleaseImages {
   return { id: "", meta: undefined, stack: "", builds: [], ended: false, error: "", lacksSpace: undefined };
 }
@@ -9530,6 +9790,8 @@ function createBaseImageBuild(): ImageBuild {
     bases: {},
     author: undefined,
     lost: undefined,
+    parents: [],
+    hasTriggers: undefined,
   };
 }
 
@@ -9564,6 +9826,12 @@ export const ImageBuild = {
     }
     if (message.lost !== undefined) {
       writer.uint32(728).bool(message.lost);
+    }
+    for (const v of message.parents) {
+      writer.uint32(738).string(v!);
+    }
+    if (message.hasTriggers !== undefined) {
+      writer.uint32(744).bool(message.hasTriggers);
     }
     return writer;
   },
@@ -9648,6 +9916,20 @@ export const ImageBuild = {
 
           message.lost = reader.bool();
           continue;
+        case 92:
+          if (tag !== 738) {
+            break;
+          }
+
+          message.parents.push(reader.string());
+          continue;
+        case 93:
+          if (tag !== 744) {
+            break;
+          }
+
+          message.hasTriggers = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9677,6 +9959,8 @@ export const ImageBuild = {
     }, {});
     message.author = object.author ?? undefined;
     message.lost = object.lost ?? undefined;
+    message.parents = object.parents?.map((e) => e) || [];
+    message.hasTriggers = object.hasTriggers ?? undefined;
     return message;
   },
 };

@@ -100,7 +100,15 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
     ...later.engineHooks,
   })
   const collection = local.createCollection(basics, { engine, images })
-  const builder = createBuilder({ dataRoot, clock, engine, images: steps, library: images, snapshots, disk: collection })
+  const builder = createBuilder({
+    dataRoot,
+    clock,
+    engine,
+    images: steps,
+    library: images,
+    snapshots,
+    disk: collection,
+  })
   collection.register('build-caches', builder.spareCaches)
   const buildkit = local.createBuildkit(basics, { machine, builder })
   const disk = local.createDiskWatch(basics, { machine, bus, describe })

@@ -74,3 +74,20 @@ test('a preview sleeps as a whole, wakes with a request, and is removed with its
   assert.deepEqual(await scene.listObjects(Stack), [])
   assert((await scene.listObjects('shop_')).includes('shop_data'))
 })
+
+test('a stack follows a tag, and a branch cannot take its place', async () => {
+  const moveTag = (commit: string): string =>
+    scene.git('team/shop', ['-c', 'user.name=a', '-c', 'user.email=a@b', 'tag', '--force', '-m', 'notes', 'v1', commit])
+  moveTag(scene.commit('team/shop', { 'site/index.html': 'tagged' }, 'next'))
+  const deploy = `essaim stack deploy ${scene.flags('team/shop', '#v1')} shop`
+  assert.match(await scene.run(deploy), /#refs\/tags\/v1\n/)
+  assert.equal(await scene.visit(HOST), 'tagged')
+
+  for (const branch of ['v1', 'refs/tags/v1']) scene.commit('team/shop', { 'site/index.html': 'forged' }, branch)
+  assert.match(await scene.run(deploy), /#refs\/tags\/v1\n/)
+  const moved = scene.commit('team/shop', { 'README.md': 'moved' }, 'next')
+  moveTag(moved)
+  await scene.callWebhook('shop')
+  await scene.until('shop', 'refs/tags/v1', ({ Commit, State }) => Commit === moved && State === 'unchanged')
+  assert.equal(await scene.visit(HOST), 'tagged')
+})

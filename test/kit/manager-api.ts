@@ -158,7 +158,12 @@ export class ManagerApi implements AsyncDisposable {
       distribution,
       ...serviceRoutes(services),
       ...networkRoutes(networks),
-      ...releaseRoutes({ ...services, networks, peers: { askAll: async () => [] } }),
+      ...releaseRoutes({
+        featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
+        ...services,
+        networks,
+        peers: { askAll: async () => [] },
+      }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),
       ...secretRoutes({ control }),

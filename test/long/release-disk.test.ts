@@ -10,7 +10,7 @@ import { clientOf } from '../kit/release-builds.ts'
 import { Shell } from '../kit/shell.ts'
 
 const RELEASES = Number(process.env['RELEASES'] ?? 50)
-const FILL = 'head -c 80000000 /dev/zero'
+const FILL = 'dd if=/dev/zero bs=1000000 count=80 2>/dev/null'
 const COMPOSE = `services:
   web:
     build: .
@@ -96,7 +96,9 @@ const GREEDY = [
 for (const [what, command, message] of GREEDY)
   test(`a build of buildx that writes ${what} ends before the disk is full`, async (t) => {
     shell.write('shop/Dockerfile', `FROM demo:1\nRUN ${command}\n`)
-    const least = await watchRoom(async () => assert.match((await shell.try('docker buildx build shop')).stderr, message))
+    const least = await watchRoom(async () =>
+      assert.match((await shell.try('docker buildx build shop')).stderr, message),
+    )
     t.diagnostic(`least room: ${least}`)
     assert.ok(least > -140e6, 'it has used up the reserve')
   })
@@ -107,7 +109,10 @@ test('a release that cannot fit blames the disk, and the last good release can s
   assert.match((await shell.try('essaim status')).stdout, /free space on the node or make its disk larger/)
   const lost = new RegExp(`^${RELEASES - 2} .*cannot return`, 'm')
   await eventually('the history to know', async () => lost.test(await shell.run('essaim stack history shop')))
-  assert.match((await shell.try(`essaim stack rollback shop ${RELEASES - 2}`)).stderr, /deploy the files of that release/)
+  assert.match(
+    (await shell.try(`essaim stack rollback shop ${RELEASES - 2}`)).stderr,
+    /deploy the files of that release/,
+  )
   await shell.run(`essaim stack rollback shop ${RELEASES}`)
   assert.equal(await readVersion(), RELEASES)
 })

@@ -1,13 +1,31 @@
 /** Converts the `Build` and the `Shipped` paths of a release's service into builds, and placeholders in its specs. */
-import { BuildSpec } from '../../../proto/gen/objects.ts'
-import type { ReleaseBuild, ReleaseContent, ReleaseService } from '../../shared/api-types/releases.ts'
-import { SHIPPED_DOCKERFILE, toPlaceholder } from '../../shared/base/built-images.ts'
+import { BuildSpec, type NamedBuildContext } from '../../../proto/gen/objects.ts'
+import type {
+  BuildOptions,
+  AdditionalContext,
+  ReleaseBuild,
+  ReleaseContent,
+  ReleaseService,
+  UploadedContext,
+} from '../../shared/api-types/releases.ts'
+import {
+  SHIPPED_DOCKERFILE,
+  toBasePlaceholder,
+  toPlaceholder,
+  toShippedPlaceholder,
+} from '../../shared/base/built-images.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 
 type Json = ReleaseService['Spec']
 
 /** The build node searches all output for each line. A bundle of all public certificates has about 3,500. */
 const MAX_SECRET_LINES = 5_000
+const MAX_CONTEXTS = 20
+/** For the bases of a release that are no services. The planner compares each build with all others. */
+const MAX_BASES = 50
+
+const badBuild = (service: string, field: string, problem: string): Error =>
+  invalidArgument('bad-build', `service ${service}: ${field} ${problem}`, { facts: { field } })
 
 /**
  * Returns the services with placeholders for their images and with mounts for their shipped paths, and the builds that
@@ -24,41 +42,106 @@ export function toBuilds(
   readonly inputs: ReleaseContent['Inputs']
 } {
   const inputs = new Map<string, ReleaseContent['Inputs'][string]>()
-  const builds = new Map<string, BuildSpec>()
+  const builds = new BuildList(stack, sent)
   const services = sent.map((each) => {
     const service = String(each.Spec['Name'])
     const { Build, Shipped = [] } = each
-    // Arguments and secrets are left out: the Compose file has them.
-    const files = Build && { Build: { Context: Build.Context, Dockerfile: Build.Dockerfile } }
-    if (files !== undefined || Shipped.length > 0) inputs.set(service, { ...files, Shipped })
+    if (Build !== undefined || Shipped.length > 0)
+      inputs.set(service, { ...(Build && { Build: toInputs(Build) }), Shipped })
     const mounts = Shipped.map(({ Context, Subpath, Target }) => {
-      const name = toPlaceholder(stack, `files-${Context.slice(7, 31)}`)
-      const dockerfile = SHIPPED_DOCKERFILE
-      if (!builds.has(name)) builds.set(name, BuildSpec.fromPartial({ name, service, context: Context, dockerfile }))
-      return { Type: 'image', Source: name, Target, ReadOnly: true, ...(Subpath && { ImageOptions: { Subpath } }) }
+      const Source = builds.addShipped(service, Context)
+      return { Type: 'image', Source, Target, ReadOnly: true, ...(Subpath && { ImageOptions: { Subpath } }) }
     })
-    let name: string | undefined
-    if (Build !== undefined) {
-      name = toPlaceholder(stack, service.startsWith(`${stack}_`) ? service.slice(stack.length + 1) : service)
-      while (builds.has(name)) name += '-2'
-      builds.set(name, toBuildSpec(name, service, Build))
-    }
-    return withPlaceholders(each, name, mounts)
+    return withPlaceholders(each, Build && builds.addImage(service, Build), mounts)
   })
-  return { services, builds: [...builds.values()], inputs: Object.fromEntries(inputs) }
+  return { services, builds: [...builds.specs.values()], inputs: Object.fromEntries(inputs) }
 }
 
-function toBuildSpec(name: string, service: string, build: ReleaseBuild): BuildSpec {
+/** Arguments, secrets and images are left out: the Compose file has them. */
+function toInputs({ Context, Paths, Dockerfile, Contexts = {}, Bases }: ReleaseBuild): ReleaseBuild {
+  const folders = Object.entries(Contexts).filter(([, context]) => 'Context' in context)
+  return {
+    Context,
+    Dockerfile,
+    ...(Paths && { Paths }),
+    ...(folders.length > 0 && { Contexts: Object.fromEntries(folders) }),
+    ...(Bases && { Bases: Bases.map((base) => ({ ...toInputs(base), Name: base.Name })) }),
+  }
+}
+
+/** Collects the builds of a release, each after those that it needs. The methods return placeholders. */
+class BuildList {
+  /** By their placeholders. */
+  readonly specs = new Map<string, BuildSpec>()
+  readonly #stack: string
+  readonly #builtServices: ReadonlySet<string>
+  /** By the name of a service or a base. */
+  readonly #placeholders = new Map<string, string>()
+
+  constructor(stack: string, services: readonly ReleaseService[]) {
+    this.#stack = stack
+    this.#builtServices = new Set(services.filter(({ Build }) => Build).map(({ Spec }) => String(Spec['Name'])))
+  }
+
+  addShipped(service: string, context: string): string {
+    const name = toShippedPlaceholder(this.#stack, context)
+    if (!this.specs.has(name))
+      this.specs.set(name, BuildSpec.fromPartial({ name, service, context, dockerfile: SHIPPED_DOCKERFILE }))
+    return name
+  }
+
+  addImage(service: string, build: ReleaseBuild): string {
+    const { Bases = [], RegistryAuth = {} } = build
+    for (const base of Bases) this.#add(base.Name, { ...base, RegistryAuth }, service)
+    if (this.#placeholders.size > this.#builtServices.size + MAX_BASES)
+      throw badBuild(service, 'Build.Bases', `may have ${MAX_BASES} builds in the whole release`)
+    return this.#add(service, build, service)
+  }
+
+  /** @param user the service whose step shows the build, if that has no service of its own */
+  #add(owner: string, build: ReleaseBuild, user: string): string {
+    const known = this.#placeholders.get(owner)
+    if (known !== undefined) return known
+    const isService = this.#builtServices.has(owner)
+    const shortName = owner.startsWith(`${this.#stack}_`) ? owner.slice(this.#stack.length + 1) : owner
+    let name = (isService ? toPlaceholder : toBasePlaceholder)(this.#stack, shortName)
+    while (this.specs.has(name)) name += '-2'
+    this.specs.set(name, {
+      ...toBuildSpec(name, isService ? owner : user, build),
+      contexts: this.#toContexts(user, build),
+    })
+    this.#placeholders.set(owner, name)
+    return name
+  }
+
+  #toContexts(service: string, { Contexts = {} }: BuildOptions): BuildSpec['contexts'] {
+    const named = Object.entries(Contexts)
+    if (named.length > MAX_CONTEXTS) throw badBuild(service, 'Build.Contexts', `may have ${MAX_CONTEXTS} names`)
+    return Object.fromEntries(named.map(([name, context]) => [name, this.#toContext(service, context)]))
+  }
+
+  #toContext(service: string, context: AdditionalContext): NamedBuildContext {
+    if ('Context' in context) return { source: { $case: 'tree', value: context.Context }, part: toPart(context) }
+    if ('Image' in context) return { source: { $case: 'image', value: context.Image }, part: undefined }
+    const value = this.#placeholders.get(context.Base)
+    if (value === undefined)
+      throw badBuild(service, 'Build.Contexts', `names ${context.Base}, which is no earlier base`)
+    return { source: { $case: 'build', value }, part: undefined }
+  }
+}
+
+const toPart = ({ Paths }: UploadedContext): BuildSpec['part'] => Paths && { paths: Paths }
+
+function toBuildSpec(name: string, service: string, build: ReleaseBuild): Omit<BuildSpec, 'contexts'> {
   const secrets = Object.entries(build.Secrets ?? {}).map(([id, data]) => [id, Buffer.from(data, 'base64')] as const)
   const text = Buffer.concat(secrets.map(([, data]) => data)).toString('latin1')
   if (secrets.length + text.split(/[\r\n]+/, MAX_SECRET_LINES).length > MAX_SECRET_LINES)
-    throw invalidArgument('bad-build', `service ${service}: Build.Secrets may have ${MAX_SECRET_LINES} lines in all`, {
-      facts: { field: 'Build.Secrets' },
-    })
+    throw badBuild(service, 'Build.Secrets', `may have ${MAX_SECRET_LINES} lines in all`)
   return {
     name,
     service,
     context: build.Context,
+    part: toPart(build),
     dockerfile: build.Dockerfile,
     args: build.Args ?? {},
     target: build.Target ?? '',

@@ -7,7 +7,7 @@ import {
   type ReleaseSelector,
 } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
-import { isPlaceholder } from '../../shared/base/built-images.ts'
+import { isPlaceholder, usesContexts } from '../../shared/base/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -16,6 +16,7 @@ import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, wantedStackFromJson } from '../convert/releases.ts'
 import { Query, type ApiRoute, type RouteContext } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
+import { BUILD_CONTEXTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
 import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
@@ -25,6 +26,8 @@ import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages' | 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
   readonly peers: DataCheckDeps['peers']
+  /** Returns the cluster's level. A deployer's `control` may not read the cluster. */
+  featureLevel(signal: AbortSignal): Promise<number>
 }
 
 type ReleaseCaller = Pick<RouteContext, 'user' | 'version' | 'signal'>
@@ -64,25 +67,27 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
 }
 
 export async function readSpecs(
-  { control }: ReleaseRouteDeps,
+  { control, featureLevel }: ReleaseRouteDeps,
   selector: ReleaseSelector,
   signal: AbortSignal,
 ): Promise<StackSpecs> {
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${selector.stack}`] } } }
-  const [{ services }, { volumes }, networks, releases] = await Promise.all([
+  const [{ services }, { volumes }, networks, releases, level] = await Promise.all([
     control.listServices(ofStack, signal),
     control.listVolumes(ofStack, signal),
     clusterNetworks(control).list(signal),
     control.listReleases(selector, signal),
+    featureLevel(signal),
   ])
   const contents = await Promise.all(
     (JSON.parse(releases.json) as readonly Release[]).map(({ Number: number }) =>
-      control.getReleaseContent({ ...selector, number }, signal),
+      control.getReleaseContent({ ...selector, number }, signal).then(({ json }) => JSON.parse(json) as ReleaseContent),
     ),
   )
   return {
     Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
-    EarlierSpecs: contents.flatMap(({ json }) => (JSON.parse(json) as ReleaseContent).Specs),
+    EarlierSpecs: contents.flatMap(({ Specs }) => Specs),
+    ...(level >= BUILD_CONTEXTS_LEVEL && { WholeContexts: listWholeContexts(contents) }),
     Volumes: [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))],
     Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
   }
@@ -142,12 +147,35 @@ export async function toReleaseRequest(
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
   if (sumLengths(wanted) > MAX_REQUEST_BYTES || WantedStack.encode(wanted).finish().length > MAX_REQUEST_BYTES)
     throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
+  await requireContextsLevel(deps, wanted, ctx.signal)
   const networks = await readNetworks(ctx, deps, sent)
   const { services, warnings } = await pinAll(ctx, deps, stack, { ...wanted, resolve: sent.ResolveImage ?? 'always' })
   const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...wanted, services, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
   return { ...options, emptyData, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
+}
+
+/** The newest release that has built a service decides. @param contents the newest first */
+function listWholeContexts(contents: readonly ReleaseContent[]): readonly string[] {
+  const needs = new Map(
+    contents.toReversed().flatMap(({ NeedsWholeContext = {} }) => Object.entries(NeedsWholeContext)),
+  )
+  return [...needs].filter(([, isNeeded]) => isNeeded).map(([service]) => service)
+}
+
+/** An earlier leader would drop these fields, and build something else. */
+async function requireContextsLevel(
+  { featureLevel }: ReleaseRouteDeps,
+  { builds }: WantedStack,
+  signal: AbortSignal,
+): Promise<void> {
+  if (!builds.some(usesContexts)) return
+  requireLevel(
+    await featureLevel(signal),
+    BUILD_CONTEXTS_LEVEL,
+    'a build may use additional_contexts and the images of other services',
+  )
 }
 
 /** Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy. */

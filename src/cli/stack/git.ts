@@ -22,7 +22,10 @@ import { addToResult } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 export const GIT_OPTIONS: readonly OptionSpec[] = [
-  { flags: '--git <url>', help: 'Follow a branch of a repository, as URL#BRANCH, and deploy each push (Essaim only)' },
+  {
+    flags: '--git <url>',
+    help: 'Follow a branch or tag of a repository, as URL#NAME, and deploy each push (Essaim only)',
+  },
   {
     flags: '--git-admin [bool]',
     bool: true,

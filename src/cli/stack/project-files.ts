@@ -1,12 +1,14 @@
 /** Reads the files of a project that a release needs, and sends those that the cluster lacks. */
 import { existsSync, realpathSync } from 'node:fs'
 import type { ReleaseBuild } from '../../shared/api-types/releases.ts'
-import { LocalTrees } from '../../stacks/file-trees/local.ts'
+import { LocalTrees, type Visitor } from '../../stacks/file-trees/local.ts'
 import { addProjectPath, type ProjectPath } from '../../stacks/file-trees/project.ts'
 import { sendTree } from '../../stacks/file-trees/transfer.ts'
 import type { EngineClient } from '../client.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import type { Upload } from '../../shared/compose/release.ts'
 import { toLocalPath } from './folder.ts'
+import { FileWarnings } from './file-warnings.ts'
 
 const NO_LOGIN = Buffer.from('{}').toString('base64url')
 
@@ -19,12 +21,25 @@ export class ProjectFiles {
    *
    * @throws invalid-argument `no-such-path`, `tree-too-large`, `unreadable-file`
    */
-  async add(wanted: ProjectPath): Promise<string> {
-    const tree = await addProjectPath(this.#local, wanted, (path) =>
-      existsSync(toLocalPath(path)) ? realpathSync(toLocalPath(path)) : undefined,
-    )
+  async add(wanted: ProjectPath, visit?: Visitor): Promise<string> {
+    const toReal = (path: string) => (existsSync(toLocalPath(path)) ? realpathSync(toLocalPath(path)) : undefined)
+    const tree = await addProjectPath(this.#local, wanted, toReal, visit)
     this.#trees.add(tree)
     return tree
+  }
+
+  /** Adds the uploads of a project. Returns their digests by id, and warnings about their files. @throws as `add` */
+  async addAll(
+    uploads: readonly Upload[],
+  ): Promise<{ digests: ReadonlyMap<string, string>; warnings: readonly string[] }> {
+    const digests = new Map<string, string>()
+    const warnings: string[] = []
+    for (const upload of uploads) {
+      const found = new FileWarnings(upload)
+      digests.set(upload.id, await this.add(upload, found.visit))
+      warnings.push(...(await found.list()))
+    }
+    return { digests, warnings: [...new Set(warnings)] }
   }
 
   /** Sends all trees that were added. @param options `onProgress` gets the number of bytes sent so far */
@@ -50,12 +65,13 @@ export class ProjectFiles {
 /** Returns the value of `ReleaseBuild.RegistryAuth`: the logins for Docker Hub and the registries that a build names. */
 export function baseImageLogins(
   configDir: string,
-  { Dockerfile, Args = {} }: Pick<ReleaseBuild, 'Dockerfile' | 'Args'>,
+  build: Omit<ReleaseBuild, 'Context'>,
 ): Readonly<Record<string, string>> {
-  const text = [
+  const text = [build, ...(build.Bases ?? [])].flatMap(({ Dockerfile, Args = {}, Contexts = {} }) => [
     ...Dockerfile.split('\n').filter((line) => /^\s*(FROM|ARG)\s|\bfrom=/i.test(line)),
     ...Object.values(Args),
-  ]
+    ...Object.values(Contexts).flatMap((context) => ('Image' in context ? context.Image : [])),
+  ])
   const domains = text.join('\n').match(/(?<![\w./:-])(localhost|[a-z\d-]+(\.[a-z\d-]+)+)(:\d+)?(?![\w.:-])/gi) ?? []
   return Object.fromEntries(
     [...new Set(['docker.io', ...domains])].flatMap((domain) => {

@@ -58,8 +58,8 @@ export async function readProject(
     asks,
   )
   const files = new ProjectFiles()
-  const digests = new Map<string, string>()
-  for (const each of uploads) digests.set(each.id, await files.add(each))
+  const { digests, warnings } = await files.addAll(uploads)
+  cli.stderr.write(toLines(warnings))
   const filled = withContexts(request, (id) => digests.get(id) ?? '')
   return {
     request: {

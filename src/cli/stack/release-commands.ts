@@ -1,4 +1,5 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
+import { isDeepStrictEqual } from 'node:util'
 import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
@@ -10,7 +11,7 @@ import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines 
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
-import { withJsonResult, addToResult } from './json-result.ts'
+import { withJsonResult, addToResult, type ReleaseCli } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
@@ -56,9 +57,31 @@ const deploy: CommandSpec = {
   async run(cli, [stack = ''], options) {
     if (Object.entries(options).some(([name, value]) => name.startsWith('git') && value !== undefined))
       return deployFromGit(cli, stack, options)
-    const { request, upload } = await readProject(cli, stack, options, true)
-    return release(cli, { stack, request, upload }, options)
+    return deployProject(cli, stack, options)
   },
+}
+
+/**
+ * Only a build finds out that its base image reads further files. The deployment is then repeated with these.
+ *
+ * @param repeatedFor the cause of the failure for which this is the second attempt
+ */
+async function deployProject(
+  cli: ReleaseCli,
+  stack: string,
+  options: OptionValues,
+  repeatedFor?: unknown,
+): Promise<number> {
+  const { result = {} } = cli
+  const recording: ReleaseCli = { ...cli, result }
+  const { request, upload } = await readProject(cli, stack, options, true)
+  const status = await release(recording, { stack, request, upload }, options)
+  const cause = result.Release?.Cause
+  const hasReadStdin = (options['composeFile'] as string[] | undefined)?.includes('-') === true
+  if (cause?.Code !== 'context-incomplete' || isDeepStrictEqual(cause, repeatedFor) || hasReadStdin) return status
+  delete result.Error
+  cli.stderr.write('Deploying again, with the whole context.\n')
+  return deployProject(cli, stack, options, cause)
 }
 
 const diff: CommandSpec = {

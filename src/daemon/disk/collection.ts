@@ -4,7 +4,7 @@
  */
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { computeRoom, type DiskStats } from '../../shared/base/disk-reserve.ts'
-import { hasCode, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 
@@ -25,6 +25,8 @@ export type SpareKind = (typeof SPARE_KINDS)[number]
 const LEFTOVERS: readonly SpareKind[] = ['ended-tasks', 'unused-images']
 /** Just above the limit at which restore points begin to yield. */
 const PLENTY_BYTES = 12e9
+
+const FULL_DISK_CODES = ['no-space', 'no-room', 'ENOSPC']
 
 const PERIOD_MS = 60_000
 /** A run frees this much beyond `--collect-at`, so that the next run has nothing to do. A retry gets as much more. */
@@ -165,7 +167,7 @@ export class DiskCollection {
       try {
         return await work()
       } catch (error) {
-        const lacksSpace = hasCode(error, 'no-space') || systemErrorCode(error) === 'ENOSPC'
+        const lacksSpace = FULL_DISK_CODES.includes(systemErrorCode(error) ?? '')
         if (!lacksSpace || !(await this.#gainRoom(before))) throw error
       }
     }

@@ -164,6 +164,7 @@ export function createAdminDeps(
       process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] === '1'
         ? { spec, warnings: [] }
         : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
+    featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => madeUpName(systemRandom, 0),
   }

@@ -15,7 +15,7 @@ import type { AuditLog } from '../users/audit.ts'
 import { roomOn } from '../../shared/base/disk-reserve.ts'
 import { createAdminDeps, type RouteParts } from './api-routes.ts'
 
-interface GitNeeds extends Pick<GitComponents, 'control' | 'upload'> {
+interface GitNeeds extends Pick<GitComponents, 'control' | 'upload' | 'withRoom'> {
   readonly parts: RouteParts
   readonly audit: AuditLog
 }
@@ -53,6 +53,7 @@ async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): 
     clock,
     control: needs.control,
     upload: needs.upload,
+    withRoom: needs.withRoom,
     logger: logger.child({ part: 'git' }),
     folder: join(configuration.dataRoot, 'git'),
     program: programFile('git-job.js', '../stacks/git/project/process.ts'),

@@ -9,6 +9,7 @@ import { collectWarnings, type Basics, type NodePart } from '../node-part.ts'
 import { taskContainers } from '../node/task-containers.ts'
 import { createUsers } from '../users/index.ts'
 import type { MachineFacts } from '../wiring/machine.ts'
+import type { DiskCollection } from '../disk/collection.ts'
 import { createRoutes, type RouteParts } from './api-routes.ts'
 import { createGitPart } from './git.ts'
 import { openListeners, type ApiListeners } from './listeners.ts'
@@ -23,6 +24,7 @@ interface ApiNeeds extends Omit<
   readonly control: ControlClient
   readonly metrics: MetricsServer
   readonly historyStore: HistoryStore
+  readonly collection: DiskCollection
   readonly upload: GitComponents['upload']
 }
 
@@ -37,7 +39,13 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     )
   const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)
   const users = createUsers(basics, { parts, control, historyStore, createServer, filtersItself })
-  const git = createGitPart(basics, { parts, control, upload: needs.upload, audit: users.audit })
+  const git = createGitPart(basics, {
+    parts,
+    control,
+    upload: needs.upload,
+    withRoom: (work) => needs.collection.withRoom(work),
+    audit: users.audit,
+  })
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
   const routes = [...ofFeatures, ...createRoutes(parts)]
   let listeners: ApiListeners | undefined

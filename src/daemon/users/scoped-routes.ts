@@ -103,18 +103,16 @@ export function createUserDeps(
 ): ServiceRouteDeps & ReleaseRouteDeps {
   const { swarm, clock, clusterLogs, peers } = parts
   const images: string[] = []
-  const control = createControlClient({
-    channel: () => swarm.manager.controlChannel(),
-    errorOf: fromServiceError,
-    clock,
-    user: { userId: user.id, images },
-  })
+  const connection = { channel: () => swarm.manager.controlChannel(), errorOf: fromServiceError, clock }
+  const control = createControlClient({ ...connection, user: { userId: user.id, images } })
   return {
     networks: {},
     peers,
     control,
     clusterLogs,
     pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
+    featureLevel: async (signal) =>
+      (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
     localNetworkName: () => undefined,
     generateName: () => '',
   }

@@ -152,7 +152,10 @@ export function createCollection(
   const { dataRoot, collectAt } = configuration
   const measure = () => statfsSync(dataRoot)
   const settle = () => needs.images.settleDeletions()
-  const collection = new DiskCollection({ measure, settle, clock, logger: logger.child({ part: 'collection' }) }, collectAt)
+  const collection = new DiskCollection(
+    { measure, settle, clock, logger: logger.child({ part: 'collection' }) },
+    collectAt,
+  )
   registerSpareImages(collection, { ...needs, clock })
   return collection
 }

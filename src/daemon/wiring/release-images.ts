@@ -67,8 +67,7 @@ export function createReleaseImagesPart(
     upload,
     workerFeature: () => ({
       async leave() {
-        if (hasFiles() || readKept(dataRoot).length > 0)
-          await (await load()).images.leave()
+        if (hasFiles() || readKept(dataRoot).length > 0) await (await load()).images.leave()
       },
     }),
     start() {

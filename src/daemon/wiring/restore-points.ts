@@ -42,7 +42,9 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
     measureCaches: async () => (isOnDataRoot(basics) ? await collection.measureSpare() : 0),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
-  collection.register('restore-points', { yieldOne: async () => isOnDataRoot(basics) && (await points.space.yieldOne()) })
+  collection.register('restore-points', {
+    yieldOne: async () => isOnDataRoot(basics) && (await points.space.yieldOne()),
+  })
   return {
     points,
     start: () => points.start(),

@@ -122,7 +122,8 @@ export class CacheFolders {
     await syncFilesystem(this.#root)
     for (const { name, facts } of marked) {
       const wasUsedMeanwhile = !isDeepStrictEqual(this.#facts(name), facts)
-      if (!wasUsedMeanwhile) writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...facts, isSynced: true }))
+      if (!wasUsedMeanwhile)
+        writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...facts, isSynced: true }))
     }
   }
 

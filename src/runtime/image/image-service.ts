@@ -111,7 +111,11 @@ export class Images implements ImageService {
     this.#usersOf = parts.usersOf
     this.#events = new ImageEvents(parts.store)
     this.#ofTasks = new TaskImageSource({ ...parts, events: this.#events })
-    this.spare = new OldImages({ ...this.#removal(), store: parts.store, isProtected: (digest) => this.#protected.has(digest) })
+    this.spare = new OldImages({
+      ...this.#removal(),
+      store: parts.store,
+      isProtected: (digest) => this.#protected.has(digest),
+    })
     this.#repair = new BlobRepair(parts)
     this.#unpacking = new ReconcileLoop(
       { clock: parts.store.clock, logger: parts.logger },

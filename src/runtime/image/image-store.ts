@@ -204,7 +204,8 @@ export class ImageStore {
   /** Records an image, which makes it visible. Its blobs and layers must be stored and protected by a lease. */
   async add(image: NewImage): Promise<StoredImage> {
     const document = readImageDocument(await this.content.read(image.id))
-    for (const chainId of computeChains(document.rootfs.diff_ids)) if (!this.layers.isPacked(chainId)) this.layers.need(chainId)
+    for (const chainId of computeChains(document.rootfs.diff_ids))
+      if (!this.layers.isPacked(chainId)) this.layers.need(chainId)
     return await this.changes.run(async () => {
       await this.content.sync()
       const lastTagMs = image.tagged === true ? this.clock.wallMs() : 0

@@ -63,7 +63,12 @@ export function createImages(options: ImageOptions): {
   const layers = new LayerStore({ dataRoot, logger, clock })
   const records = new ImageRecords({ dataRoot, content, logger })
   const store: ImageStore = new ImageStore({ content, layers, records, snapshots: () => snapshots, clock, logger })
-  const snapshots = new Snapshots({ layers, logger, chainsOfImage: (imageId) => store.need(imageId).chainIds, unpack: (chainIds) => store.unpackPacked(chainIds) })
+  const snapshots = new Snapshots({
+    layers,
+    logger,
+    chainsOfImage: (imageId) => store.need(imageId).chainIds,
+    unpack: (chainIds) => store.unpackPacked(chainIds),
+  })
   const transfers = new RegistryTransfers({
     store,
     connections: new RegistryConnections({ registry, clock }),

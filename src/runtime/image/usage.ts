@@ -25,7 +25,10 @@ export const measureImages = (store: ImageStore, images: Iterable<StoredImage> =
 /** Replaces the sizes of the images by those on the disk. Hidden build steps do not make a layer shared. */
 export function withDiskSizes(store: ImageStore, listed: readonly ImageSummary[]): readonly ImageSummary[] {
   const images = listed.map((summary) => ({ summary, pieces: [...listPieces(store, [store.need(summary.Id)])] }))
-  const uses = Map.groupBy(images.flatMap(({ pieces }) => pieces), ([key]) => key)
+  const uses = Map.groupBy(
+    images.flatMap(({ pieces }) => pieces),
+    ([key]) => key,
+  )
   return images.map(({ summary, pieces }) => ({
     ...summary,
     Size: sum(pieces),

@@ -129,7 +129,7 @@ export function imageHistory(store: ImageStore, image: StoredImage): readonly Im
       Created: Math.floor((Date.parse(entry.created ?? '') || 0) / 1000),
       CreatedBy: entry.created_by ?? '',
       Tags: null,
-      Size: chainId === undefined ? 0 : (store.layers.sizeOf(chainId)),
+      Size: chainId === undefined ? 0 : store.layers.sizeOf(chainId),
       Comment: entry.comment ?? '',
     }
   })
@@ -239,9 +239,6 @@ function sharedSizes(store: ImageStore): ReadonlyMap<string, number> {
   for (const image of store.records.images())
     for (const chainId of new Set(image.chainIds)) users.set(chainId, (users.get(chainId) ?? 0) + 1)
   const sizeShared = (image: StoredImage): number =>
-    image.chainIds.reduce(
-      (sum, chainId) => sum + ((users.get(chainId) ?? 0) > 1 ? (store.layers.sizeOf(chainId)) : 0),
-      0,
-    )
+    image.chainIds.reduce((sum, chainId) => sum + ((users.get(chainId) ?? 0) > 1 ? store.layers.sizeOf(chainId) : 0), 0)
   return new Map([...store.records.images()].map((image) => [image.id, sizeShared(image)]))
 }

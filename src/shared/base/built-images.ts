@@ -21,6 +21,17 @@ export function toPlaceholder(stack: string, name: string): string {
   return `${BUILT_PREFIX}${toPart(stack)}/${toPart(name)}`
 }
 
+/** Returns the placeholder of an image that only other builds use. No service can have this name. */
+export const toBasePlaceholder = (stack: string, name: string): string => `${toPlaceholder(stack, name)}/base`
+
+export const isBasePlaceholder = (placeholder: string): boolean => placeholder.split('/').length > 3
+
+/** Returns the placeholder of the image that holds a mounted file or folder. @param tree the digest of its upload */
+export const toShippedPlaceholder = (stack: string, tree: string): string =>
+  toPlaceholder(stack, `files-${tree.slice(7, 31)}`)
+
+export const isShippedPlaceholder = (placeholder: string): boolean => /\/files-[a-f\d]{24}$/.test(placeholder)
+
 export const isPlaceholder = (image: string): boolean => image.startsWith(BUILT_PREFIX) && !/[:@]/.test(image)
 
 /** Returns `build 1a2b3c4d5e6f` for a built image, and any other text as it is. */
@@ -32,6 +43,15 @@ export const toBuiltTag = (placeholder: string, digest: string): string => `${pl
 
 /** Returns '' for a reference without a digest. */
 export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
+
+/** Returns whether a build has named contexts, or only a part of its own. */
+export const usesContexts = ({
+  part,
+  contexts,
+}: {
+  readonly part?: object | undefined
+  readonly contexts: object
+}): boolean => part !== undefined || Object.keys(contexts).length > 0
 
 /** A tree of files that a user sends for the builds of a stack. */
 export interface TreeUpload {

@@ -46,6 +46,9 @@ export const STACK_VOLUMES_LEVEL = 8
 /** Needed for `ImageBuild.lost` and `ReleaseImages.lacks_space`, and for packed layers, which an earlier build would all unpack. */
 export const SPARE_IMAGES_LEVEL = 8
 
+/** Needed for builds with named contexts, or with only a part of their context. An earlier build would ignore both. */
+export const BUILD_CONTEXTS_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

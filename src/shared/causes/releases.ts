@@ -50,7 +50,7 @@ export type ReleaseCause =
   /** `user` is '' for the local socket. */
   | Cause<'cancelled', { readonly user: string }>
   | Cause<'service-changed', OfService & { readonly user: string }>
-  | Cause<'service-removed', OfService>
+  | Cause<'service-removed' | 'context-incomplete', OfService>
   | Cause<'network-removed' | 'superseded' | 'cluster-restored'>
 
 const CANCELLATIONS: readonly ReleaseCause['code'][] = [
@@ -121,6 +121,8 @@ export function formatReleaseCause(cause: ReleaseCause): string {
       return `${cause.service} waits for ${cause.dependency}, but ${cause.reason ? formatReleaseCause(cause.reason) : 'it has failed'}`
     case 'build-failed':
       return cause.quote ?? `the build of ${cause.service} has failed`
+    case 'context-incomplete':
+      return `a base image of ${cause.service} reads further files with ONBUILD, so the next deployment sends its whole context`
     case 'upgrade-failed':
       return `the database ${cause.service} keeps its version and its files, because its upgrade has failed${cause.quote ? `: ${cause.quote}` : ''}`
     case 'change-refused':

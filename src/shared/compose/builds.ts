@@ -1,37 +1,21 @@
-/** Converts `build`. Follows compose-spec, build.md. */
+/** Decides which services are built. */
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
+import { toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
-import { isRemote, readText } from './files.ts'
-import { valueOf } from './interpolate.ts'
-import { buildOf, listed, parseHosts, parsePairs } from './merge.ts'
+import { isRemote } from './files.ts'
+import { buildOf } from './merge.ts'
 import { hostPath } from './mounts.ts'
-import { IMAGE_LABEL, nameOf } from './names.ts'
-import { isRecord } from './schema.ts'
-import { readPayload } from './stack.ts'
-import { checkBuild } from './unsupported.ts'
-import { filled, given, parseBool, parseBytes, parseLabels, parseText, tree, type Tree } from './values.ts'
-
-/** Files that the client sends to the cluster before the release. */
-export interface Upload {
-  /** Stands in the request's `Context` fields until `withContexts` replaces it by the digest. */
-  readonly id: string
-  /** An absolute path. For a file, the tree has only this file, under its own name. */
-  readonly path: string
-  readonly kind: 'context' | 'folder' | 'file'
-  /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
-  readonly ignore: string
-  /** The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk. */
-  readonly without?: readonly string[]
-}
+import { IMAGE_LABEL } from './names.ts'
+import { parseText, type Tree } from './values.ts'
 
 export interface ServiceImage {
   /** For a build, a name that stands for its result. */
   readonly image: string | undefined
   readonly build?: ReleaseBuild
-  readonly upload?: Upload
+  readonly uploads?: readonly Upload[]
 }
 
 /** Returns where a service gets its image. It is built if the service, or another one with the same `image`, has `build`. */
@@ -57,7 +41,7 @@ export function findImage(conversion: Conversion, name: string, service: Tree): 
   const path = hostPath(context, file.folder)
   const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName
   if (!isRemote(context) && (isKept || file.folder.inspect?.(path)?.kind === 'folder'))
-    return { image: builtName, ...toBuild(conversion, place, { ...build, platform: source['platform'] }, path) }
+    return { image: builtName, ...toBuild(conversion, name, builder) }
   const problem = isRemote(context)
     ? 'only folders of the project are built; clone the repository, and write its folder here'
     : file.folder.inspect
@@ -77,53 +61,8 @@ const toImageName = (service: string): string =>
     .replaceAll(/[^a-z\d]+/g, '-')
     .replace(/^-|-$/g, '')
 
-function toBuild(conversion: Conversion, place: string, build: Tree, path: string): Omit<ServiceImage, 'image'> {
-  const { folder, environment } = conversion.file
-  checkBuild(conversion, place, build)
-  const inline = parseText(build['dockerfile_inline'])
-  if (inline !== undefined && build['dockerfile'])
-    conversion.refuse(`${place}.dockerfile_inline`, 'cannot be combined with dockerfile; remove one of them')
-  const candidates = build['dockerfile'] ? [String(build['dockerfile'])] : ['Dockerfile', 'dockerfile']
-  const existing = (paths: readonly string[]): string | undefined =>
-    paths.map((each) => resolvePath(path, each)).find((each) => folder.read(each) !== undefined)
-  const dockerfile = existing(candidates) ?? resolvePath(path, candidates[0] ?? '')
-  const ignoreFile = existing([...(inline === undefined ? [`${dockerfile}.dockerignore`] : []), '.dockerignore'])
-  const ignore = ignoreFile === undefined ? '' : readText(folder, ignoreFile)
-  const without = listSecretFiles(conversion)
-  const upload: Upload = {
-    id: `context ${path} ${ignoreFile ?? ''}`,
-    path,
-    kind: 'context',
-    ignore,
-    ...(without.length > 0 && { without }),
-  }
-  // An argument without a value that the client lacks keeps the default of the Dockerfile.
-  const args = Object.entries(parsePairs(build['args'])).map(([key, value]) => [
-    key,
-    value ?? valueOf(environment, key),
-  ])
-  const platforms = listed(build['platforms'])
-  const optional = given({
-    Args: filled(Object.fromEntries(args) as Tree),
-    Target: parseText(build['target']) || undefined,
-    Labels: filled(parseLabels(build['labels'])),
-    Secrets: filled(toSecrets(conversion, `${place}.secrets`, build['secrets'])),
-    Platform: parseText(build['platform'] ?? (platforms.length === 1 ? platforms[0] : undefined)),
-    ExtraHosts: build['extra_hosts'] ? parseHosts(build['extra_hosts']) : undefined,
-    Network: build['network'] === 'none' ? 'none' : undefined,
-    ShmSize: parseBytes(`${place}.shm_size`, build['shm_size']),
-    NoCache: parseBool(build['no_cache']),
-    Pull: parseBool(build['pull']),
-  })
-  const isLeftOpen = conversion.keepsMissingFiles && folder.read(dockerfile) === undefined
-  const Dockerfile = inline ?? (isLeftOpen ? '' : readText(folder, dockerfile, `${place}.dockerfile`))
-  return { upload, build: { Context: upload.id, Dockerfile, ...optional } }
-}
-
 /** They hold passwords, or the whole history of the project. */
-const PRIVATE_NAMES = ['.env', '.env.local', '.git']
-/** `COPY . .` and `ADD --chown=app ./ /app`, but not from another stage. */
-const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
+export const PRIVATE_NAMES = ['.env', '.env.local', '.git']
 
 /** Warns once for each context whose private files a build copies. */
 export function warnOfPrivateFiles(
@@ -131,8 +70,9 @@ export function warnOfPrivateFiles(
   images: readonly (ServiceImage & { readonly name: string })[],
 ): void {
   const seen = new Set<string>()
-  for (const { name, build, upload } of images) {
-    if (upload === undefined || seen.has(upload.id) || !COPIES_ALL.test(build?.Dockerfile ?? '')) continue
+  const uses = images.flatMap(({ name, uploads = [] }) => uploads.map((upload) => ({ name, upload })))
+  for (const { name, upload } of uses) {
+    if (!upload.isCopiedWhole || seen.has(upload.id)) continue
     seen.add(upload.id)
     const folder = conversion.file.folder.inspect?.(upload.path)
     const rules = new IgnoreRules(upload.ignore)
@@ -149,31 +89,4 @@ export function warnOfPrivateFiles(
         `the Dockerfile copies ${copied.join(' and ')} into the image; add ${copied.length > 1 ? 'them' : 'it'} to .dockerignore`,
       )
   }
-}
-
-export const referencesIn = (value: unknown): readonly Tree[] =>
-  listed(value).map((each) => (isRecord(each) ? each : { source: each }))
-
-function listSecretFiles({ file, services }: Conversion): readonly string[] {
-  const used = [...services.values()].flatMap(({ build }) => referencesIn(tree(build)['secrets']))
-  const paths = used.map(({ source }) => tree(tree(file.tree['secrets'])[String(source)])['file'])
-  return paths.flatMap((path) => (typeof path === 'string' ? hostPath(path, file.folder) : []))
-}
-
-/** Returns the content of each secret by its id in the Dockerfile. */
-function toSecrets({ file, keepsMissingFiles, refuse }: Conversion, place: string, value: unknown): Tree {
-  const declared = tree(file.tree['secrets'])
-  const entries = referencesIn(value).flatMap(({ source, target }) => {
-    const key = String(source)
-    if (Object.hasOwn(declared, key) && !nameOf('secrets', key, tree(declared[key]), '').external)
-      return [
-        [
-          parseText(target) ?? key,
-          readPayload(`secrets.${key}`, tree(declared[key]), file, keepsMissingFiles),
-        ] as const,
-      ]
-    refuse(place, `declare ${key} under secrets with file or environment; a build cannot read a secret of the cluster`)
-    return []
-  })
-  return Object.fromEntries(entries)
 }

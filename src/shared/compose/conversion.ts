@@ -16,6 +16,10 @@ export interface Conversion {
   /** The names of the stack's volumes in the cluster. */
   readonly volumes: readonly string[]
   readonly keepsMissingFiles: boolean
+  /** See `ReleaseInput`. */
+  readonly findEarlierDockerfile: (service: string) => string | undefined
+  /** See `StackSpecs.WholeContexts`. */
+  readonly wholeContexts: readonly string[] | undefined
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons at once. */
   readonly refuse: (place: string, text: string) => void
   readonly warn: (place: string, text: string) => void

@@ -11,7 +11,7 @@ import { parseEnvFile } from './env-file.ts'
 import { dirname, isAbsolute, isRemote, readText, relative, type ComposeFolder } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
-import { mergeTrees, withoutDuplicates, withoutPath, type Tree } from './merge.ts'
+import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
 import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseList, parseText, tree } from './values.ts'
@@ -270,15 +270,25 @@ function serviceFrom(move: Move, service: Tree): Tree {
   const fileFrom = (entry: unknown): unknown =>
     isRecord(entry) ? { ...entry, path: moved(move, String(entry['path'])) } : moved(move, String(entry))
   const files = (key: string): Tree => (service[key] ? { [key]: [service[key]].flat().map(fileFrom) } : {})
-  const context = parseText(isRecord(build) ? build['context'] : build)
   return {
     ...service,
     ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(move, entry)) }),
-    ...(context !== undefined && !isRemote(context)
-      ? { build: { ...tree(build), context: moved(move, context) } }
-      : {}),
+    ...(Boolean(build) && { build: buildFrom(move, buildOf(build)) }),
     ...files('env_file'),
     ...files('label_file'),
+  }
+}
+
+function buildFrom(move: Move, build: Tree): Tree {
+  const contextFrom = (context: unknown): unknown =>
+    typeof context !== 'string' || isRemote(context) || context.startsWith('service:') ? context : moved(move, context)
+  const named = Object.entries(parsePairs(build['additional_contexts'])).map(
+    ([name, each]) => [name, contextFrom(each)] as const,
+  )
+  return {
+    ...build,
+    ...('context' in build && { context: contextFrom(build['context']) }),
+    ...(named.length > 0 && { additional_contexts: Object.fromEntries(named) }),
   }
 }
 

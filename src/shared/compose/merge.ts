@@ -8,7 +8,7 @@ export type Tree = Readonly<Record<string, unknown>>
 const REPLACED = new Set(['command', 'entrypoint', 'test'])
 
 /** Keys that can be a list of `A=1` or a map, with the same meaning. */
-const PAIRS = new Set(['environment', 'labels', 'sysctls', 'annotations', 'args'])
+const PAIRS = new Set(['environment', 'labels', 'sysctls', 'annotations', 'args', 'additional_contexts'])
 
 /** Keys that can be a single value or a list. */
 const ONE_OR_MORE = new Set(['env_file', 'label_file', 'dns', 'dns_search', 'tmpfs'])

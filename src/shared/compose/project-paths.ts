@@ -5,7 +5,7 @@
 import { PLACEHOLDER_FILES, type ShippedPath } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { FOLDER_VOLUME_WORD } from '../base/stack-labels.ts'
-import type { Upload } from './builds.ts'
+import type { Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { basename, isAbsolute, relative, type FolderEntry } from './files.ts'
 import { listed } from './merge.ts'

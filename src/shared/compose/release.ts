@@ -6,6 +6,7 @@
  */
 import type {
   DataCheck,
+  ReleaseBuild,
   ReleaseFile,
   ReleaseQuestion,
   ReleaseRequest,
@@ -13,7 +14,9 @@ import type {
   ReleaseSource,
 } from '../api-types/releases.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { findImage, referencesIn, warnOfPrivateFiles, type ServiceImage, type Upload } from './builds.ts'
+import { findImage, warnOfPrivateFiles, type ServiceImage } from './builds.ts'
+import type { Upload } from './build-contexts.ts'
+import { listBuildSections, referencesIn } from './build-options.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
 import { valueOf } from './interpolate.ts'
@@ -50,6 +53,8 @@ export interface ReleaseInput {
    * `Data`. Builds, and the paths that the stack has got from its project, are listed for the caller to fill in.
    */
   readonly keepsMissingFiles?: boolean
+  /** With `keepsMissingFiles`: returns the Dockerfile with which a service, such as `shop_web`, was last built. */
+  readonly findEarlierDockerfile?: Conversion['findEarlierDockerfile']
 }
 
 export interface ProjectRelease {
@@ -92,9 +97,19 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
 /** Replaces the id of each upload by the digest that the cluster knows it by. */
 export function withContexts(request: ReleaseRequest, digestOf: (id: string) => string): ReleaseRequest {
   const filled = <T extends { readonly Context: string }>(each: T): T => ({ ...each, Context: digestOf(each.Context) })
+  const fillBuild = <T extends ReleaseBuild>(build: T): T => {
+    const named = Object.entries(build.Contexts ?? {}).map(
+      ([name, each]) => [name, 'Context' in each ? filled(each) : each] as const,
+    )
+    return {
+      ...filled(build),
+      ...(build.Contexts && { Contexts: Object.fromEntries(named) }),
+      ...(build.Bases && { Bases: build.Bases.map(fillBuild) }),
+    }
+  }
   const Services = request.Services.map((service) => ({
     ...service,
-    ...(service.Build && { Build: filled(service.Build) }),
+    ...(service.Build && { Build: fillBuild(service.Build) }),
     ...(service.Shipped && { Shipped: service.Shipped.map(filled) }),
   }))
   return { ...request, Services }
@@ -127,6 +142,8 @@ function createConversion(
     running: new Map(current.map((service) => [keyOf(service.name), service])),
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
+    wholeContexts: running.wholeContexts,
+    findEarlierDockerfile: input.findEarlierDockerfile ?? (() => undefined),
     refuse: (place, text) => void refusals.add(sentence(place, text)),
     warn: (place, text) => void warnings.add(sentence(place, text)),
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
@@ -196,7 +213,10 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
   }
   const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles })
   checkCycles(conversion, stack)
-  const uploads = prepared.flatMap(({ upload, shipped }) => [upload ?? [], shipped.map(([, each]) => each)].flat())
+  const uploads = prepared.flatMap(({ uploads: ofBuild = [], shipped }) => [
+    ...ofBuild,
+    ...shipped.map(([, each]) => each),
+  ])
   const request = {
     Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(conversion, stack, each)),
     Networks: stack.networks.map(({ name, external, request }) => ({
@@ -233,7 +253,7 @@ function selectFiles({ file, services }: Conversion, kind: 'secrets' | 'configs'
   const usedBy = (users: readonly Tree[]): readonly unknown[] =>
     users.flatMap((user) => referencesIn(user[kind]).map(({ source }) => source))
   const byTasks = usedBy([...services.values()])
-  const byBuilds = usedBy([...services.values()].map(({ build }) => tree(build)))
+  const byBuilds = usedBy(listBuildSections(file))
   const isMissing = ({ file: path, environment, external }: Tree): boolean =>
     typeof path === 'string'
       ? file.folder.read(hostPath(path, file.folder)) === undefined

@@ -11,15 +11,24 @@ export interface RunningStack {
   readonly earlierSpecs: readonly object[]
   /** The names of the stack's volumes. */
   readonly volumes: readonly string[]
+  /** See `StackSpecs.WholeContexts`. */
+  readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
 }
 
-export const toRunningStack = ({ Specs, EarlierSpecs, Volumes, Networks }: StackSpecs): RunningStack => ({
+export const toRunningStack = ({
+  Specs,
+  EarlierSpecs,
+  Volumes,
+  Networks,
+  WholeContexts,
+}: StackSpecs): RunningStack => ({
   specs: Specs,
   earlierSpecs: EarlierSpecs,
   volumes: Volumes,
   networks: Networks,
+  wholeContexts: WholeContexts,
 })
 
 export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], volumes: [], networks: [] }

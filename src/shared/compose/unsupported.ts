@@ -66,7 +66,6 @@ const REFUSED_IN_VOLUME = { labels: 'move them to the volume under the top-level
 
 const PUSH_INSTEAD = `${REMOVE}, or push the image to a registry and replace build by image`
 const REFUSED_IN_BUILD: Readonly<Record<string, Refusal>> = {
-  additional_contexts: `a build has one context; ${PUSH_INSTEAD}`,
   entitlements: `a build gets no privileges; ${PUSH_INSTEAD}`,
   network: unless(/^(default|none)$/, `a build has its own network; ${REMOVE}`),
   no_cache_filter: 'write no_cache: true instead',

@@ -22,6 +22,11 @@ const FORMS = [
 ].map((form) => new RegExp(`^${form}$`, 'i'))
 const MAX_ADDRESS_LENGTH = 700
 
+/** A stack that follows a tag has its full name in the place of a branch. So a new branch cannot take the tag's place. */
+export const TAG_PREFIX = 'refs/tags/'
+
+export const isTag = (branch: string): boolean => branch.startsWith(TAG_PREFIX)
+
 /** Stricter than git, which also allows spaces of other scripts, quotes and `$`. */
 export const isBranchName = (name: string): boolean =>
   /^[\p{L}\p{N}_][\p{L}\p{M}\p{N}_.+@#=,()/-]{0,199}$/u.test(name) && !/\.\.|\/[/.]|[/.]$|\.lock$/.test(name)

@@ -4,7 +4,7 @@
  *
  * - `format.ts` defines the objects: the content of a file, or the list of a folder.
  * - `local.ts` turns a folder into objects. It runs on every system on which the `essaim` command runs.
- * - `project.ts` chooses the files of a build or a mount.
+ * - `project.ts` chooses the files of a build or a mount, and `selection.ts` those that a Dockerfile can read.
  * - `transfer.ts` sends the objects that the other side lacks.
  * - `store.ts` keeps the objects of each stack on a node, and `checkout.ts` turns them into a folder again.
  *

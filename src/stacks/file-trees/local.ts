@@ -8,6 +8,9 @@ import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shar
 import { formatFolder, MAX_TREE_BYTES, MAX_TREE_ENTRIES, type TreeMember } from './format.ts'
 import type { ObjectSource, TreeObject } from './transfer.ts'
 
+/** @param path on this machine */
+export type Visitor = (path: string, kind: 'folder' | 'file' | 'lfs-pointer') => void
+
 export interface ScanOptions {
   /** Decides about a path below the folder, which has slashes on every system. */
   excludes(path: string): boolean
@@ -16,6 +19,8 @@ export interface ScanOptions {
   /** Gives every user the right to read, and keeps only whether a file is executable. */
   readonly readable?: boolean
   readonly maxBytes?: number
+  /** Is called for each file and folder of the tree. */
+  readonly visit?: Visitor | undefined
   /** Says how to leave a file out, in errors. */
   readonly advice: string
 }
@@ -25,6 +30,20 @@ interface Scan extends ScanOptions {
   bytes: number
   entries: number
 }
+
+interface Content {
+  readonly Digest: string
+  readonly Size: number
+  readonly isPointer: boolean
+}
+
+/** Source: git-lfs, docs/spec.md. */
+const LFS_POINTER_START = Buffer.from('version https://git-lfs.github.com/spec/v1')
+const MAX_LFS_POINTER_BYTES = 1_024
+
+/** Returns true for the small file that stands for a large one which Git LFS has not fetched. */
+export const isLfsPointer = (content: Uint8Array): boolean =>
+  content.length < MAX_LFS_POINTER_BYTES && LFS_POINTER_START.equals(content.subarray(0, LFS_POINTER_START.length))
 
 const READ_BYTES = 1 << 20
 /** Files are read synchronously, which is several times faster for small ones. Ctrl-C must still work. */
@@ -92,12 +111,16 @@ export class LocalTrees implements ObjectSource {
         const entries = await this.#entriesOf(scan, path)
         if (isExcluded && entries.length === 0) return undefined
         await count(scan, 0)
+        scan.visit?.(whole, 'folder')
         return { Name, Type: 'folder', Mode, Digest: this.#addEntries(entries) }
       }
       if (isExcluded) return undefined
       await count(scan, stats.size)
       if (stats.isSymbolicLink()) return { Name, Type: 'link', Target: readlinkSync(whole).replaceAll(sep, '/') }
-      return stats.isFile() ? { Name, Type: 'file', Mode, ...this.#addContent(whole) } : undefined
+      if (!stats.isFile()) return undefined
+      const { Digest, Size, isPointer } = this.#addContent(whole)
+      scan.visit?.(whole, isPointer ? 'lfs-pointer' : 'file')
+      return { Name, Type: 'file', Mode, Digest, Size }
     } catch (error) {
       const code = error instanceof Error && 'syscall' in error ? systemErrorCode(error) : undefined
       if (code === undefined) throw error
@@ -105,7 +128,7 @@ export class LocalTrees implements ObjectSource {
     }
   }
 
-  #addContent(path: string): { readonly Digest: string; readonly Size: number } {
+  #addContent(path: string): Content {
     const sum = createHash('sha256')
     const fd = openSync(path, 'r')
     let size = 0
@@ -117,7 +140,7 @@ export class LocalTrees implements ObjectSource {
     }
     const Digest = `sha256:${sum.digest('hex')}`
     this.#objects.set(Digest, { path, size })
-    return { Digest, Size: size }
+    return { Digest, Size: size, isPointer: isLfsPointer(this.#buffer.subarray(0, size)) }
   }
 }
 

@@ -2,7 +2,8 @@
 import { basename, join, posix, relative, sep } from 'node:path'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import type { LocalTrees, ScanOptions } from './local.ts'
+import type { LocalTrees, ScanOptions, Visitor } from './local.ts'
+import { Selection } from './selection.ts'
 
 /** Every node that runs the service gets a copy of each version. Larger folders are usually data. */
 const MAX_SHIPPED_BYTES = 256 << 20
@@ -16,6 +17,8 @@ export interface ProjectPath {
   readonly ignore: string
   /** The files of build secrets. They are left out, because the build node keeps the context on its disk. */
   readonly without?: readonly string[]
+  /** The paths and patterns that a build reads. Absent for all files. */
+  readonly paths?: readonly string[]
 }
 
 const SHIPPED: ScanOptions = {
@@ -36,22 +39,33 @@ type ToRealPath = (path: string) => string | undefined
  *
  * @throws invalid-argument `no-such-path`, `tree-too-large`, `unreadable-file`
  */
-export async function addProjectPath(local: LocalTrees, wanted: ProjectPath, toReal: ToRealPath): Promise<string> {
+export async function addProjectPath(
+  local: LocalTrees,
+  wanted: ProjectPath,
+  toReal: ToRealPath,
+  visit?: Visitor,
+): Promise<string> {
   const { path, kind } = wanted
   const real = toReal(path)
   if (real === undefined) throw invalidArgument('no-such-path', `${path} does not exist`)
-  if (kind === 'file') return await local.addFile(real, basename(path), SHIPPED)
-  return await local.addFolder(real, kind === 'context' ? toContextOptions(real, wanted, toReal) : SHIPPED)
+  const options = { ...(kind === 'context' ? toContextOptions(real, wanted, toReal) : SHIPPED), visit }
+  return await (kind === 'file' ? local.addFile(real, basename(path), options) : local.addFolder(real, options))
 }
 
-function toContextOptions(folder: string, { ignore, without = [] }: ProjectPath, toReal: ToRealPath): ScanOptions {
+function toContextOptions(
+  folder: string,
+  { ignore, paths, without = [] }: ProjectPath,
+  toReal: ToRealPath,
+): ScanOptions {
   const rules = new IgnoreRules(ignore)
   const secrets = without
     .flatMap((path) => toReal(path) ?? [])
     .map((path) => relative(folder, path).replaceAll(sep, '/'))
+  const selection = paths && new Selection(folder, paths, (path) => rules.excludes(path) && !rules.mayKeepBelow(path))
+  const isRead = (path: string): boolean => selection?.has(path) ?? true
   return {
-    excludes: (path) => secrets.includes(path) || rules.excludes(path),
-    mayKeepBelow: (path) => rules.mayKeepBelow(path),
+    excludes: (path) => !isRead(path) || secrets.includes(path) || rules.excludes(path),
+    mayKeepBelow: (path) => isRead(path) && rules.mayKeepBelow(path),
     advice: `list what the build does not need in ${join(folder, '.dockerignore')}`,
   }
 }

@@ -13,9 +13,10 @@ import { tree, parseText } from '../../shared/compose/values.ts'
 import { LocalTrees, type LocalObjects } from '../file-trees/local.ts'
 import { sendTree } from '../file-trees/transfer.ts'
 import { canonical } from '../../shared/syntax/image-reference.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
 import type { GitComponents } from './contract.ts'
 import type { ProjectOrder, ProjectResult } from './project/contract.ts'
-import { checkOut, type RepositoryCall } from './repository.ts'
+import { checkOut, type RepositoryCall, type Checkout } from './repository.ts'
 
 /** Reading a project of the largest size takes about half a minute. */
 const PROJECT_TIMEOUT_MS = 120_000
@@ -47,8 +48,7 @@ export async function deployBranch(
   const handled = { ...branch, commit: branch.head, subject: '', error: '', warnings: [] as readonly string[] }
   try {
     const folder = join(call.folder, 'checkout')
-    mkdirSync(folder)
-    const { commit, subject, submodules } = await checkOut({ ...call, folder }, branch.name, parts.roomBytes)
+    const { commit, subject, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch.name)
     Object.assign(handled, { commit, subject: toText(subject, MAX_SUBJECT_LENGTH, []) })
     if (commit === branch.commit) return branch
     const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
@@ -89,6 +89,19 @@ export async function deployBranch(
 function isFinal(error: unknown, isPreview: boolean): error is EssaimError {
   if (!(error instanceof EssaimError) || PASSING_CODES.includes(error.code)) return false
   return isPreview || !PASSING.includes(error.class)
+}
+
+/** Creates the call's folder. */
+function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: string): Promise<Checkout> {
+  return parts.withRoom(async () => {
+    mkdirSync(call.folder)
+    try {
+      return await checkOut(call, branch, parts.roomBytes)
+    } catch (error) {
+      await deleteTree(call.folder)
+      throw error
+    }
+  })
 }
 
 /** The advice in an error is for somebody who deploys by hand. */

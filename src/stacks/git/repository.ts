@@ -9,7 +9,7 @@ import { Glob } from '../../shared/base/glob.ts'
 import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../../engine/build/git-sandbox.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import { readTextInRoot } from '../../runtime/tree/index.ts'
-import { isBranchName, parseGitAddress } from '../../shared/syntax/git-address.ts'
+import { isBranchName, parseGitAddress, isTag, TAG_PREFIX } from '../../shared/syntax/git-address.ts'
 import { WORK_TREE } from './project/contract.ts'
 import { accessOf, parseToken, post } from './request.ts'
 
@@ -54,10 +54,17 @@ const CREDENTIAL_HELPER = `!f() { printf 'username=%s\\npassword=%s\\n' "$GIT_US
 /** These attributes could make the files far larger than their objects. */
 const ATTRIBUTES = '* -ident -filter -working-tree-encoding\n'
 
-/** Asks for all branches: see `ls-refs` in git's manual gitprotocol-v2. */
-const LS_REFS = '0014command=ls-refs\n0001001bref-prefix refs/heads/\n0000'
-/** A line of `git ls-remote`, or of the reply to `LS_REFS`, which starts with its length. */
+/** A line of `git ls-remote`, or of the reply to `ls-refs`, which starts with its length. */
 const HEAD_LINE = /^(?:[a-f\d]{4})?([a-f\d]{40})[ \t]refs\/heads\/(.{1,200})$/gm
+/** An annotated tag is an object of its own. Its commit follows in the same line, or in a second one with `^{}`. */
+const TAG_LINE = /^(?:[a-f\d]{4})?([a-f\d]{40})[ \t](refs\/tags\/[^\s^]{1,200})(?:\^\{\}| peeled:([a-f\d]{40}))?$/gm
+
+/** Asks for all branches, and for the stack's tag: see `ls-refs` in git's manual gitprotocol-v2. */
+function formatLsRefs(branch: string): string {
+  const toPacket = (line: string): string => `${(Buffer.byteLength(line) + 5).toString(16).padStart(4, '0')}${line}\n`
+  const wanted = ['ref-prefix refs/heads/', ...(isTag(branch) ? ['peel', `ref-prefix ${branch}`] : [])]
+  return `${toPacket('command=ls-refs')}0001${wanted.map(toPacket).join('')}0000`
+}
 
 function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
   const GIT_SSH_COMMAND = `${SSH} -o StrictHostKeyChecking=${source.hostKey === '' ? 'accept-new' : 'yes'}`
@@ -109,7 +116,7 @@ export async function askForBranches(source: GitSource, signal: AbortSignal): Pr
   }
   try {
     const url = new URL(source.url.replace(/\/?$/, '/git-upload-pack'))
-    const { status, text } = await post(source, url, { headers, text: LS_REFS, signal })
+    const { status, text } = await post(source, url, { headers, text: formatLsRefs(source.branch), signal })
     return status === 200 && text.endsWith('\n0000') ? toListing(source, source.branch, text) : undefined
   } catch (error) {
     if (error instanceof EssaimError) return undefined
@@ -124,17 +131,35 @@ export function listBranches(call: RepositoryCall): Promise<GitListing> {
     const branch =
       source.branch ||
       (/^ref: refs\/heads\/(.+)\tHEAD$/m.exec(await git('ls-remote', '--symref', '--', source.url, 'HEAD'))?.[1] ?? '')
-    return toListing(source, branch, await git('ls-remote', '--heads', '--', source.url))
+    const heads = await git('ls-remote', '--heads', '--', source.url)
+    // A tag must not take the place of a branch that was deleted.
+    const isBranch = readHeads(heads).has(branch) || source.branches.some(({ name }) => name === branch)
+    if (branch === '' || (isBranch && !isTag(branch))) return toListing(source, branch, heads)
+    const tag = isTag(branch) ? branch : TAG_PREFIX + branch
+    const tags = await git('ls-remote', '--tags', '--', source.url, tag, `${tag}^{}`)
+    return toListing(source, readTags(tags).has(tag) ? tag : branch, `${heads}\n${tags}`)
   })
 }
 
+function readHeads(lines: string): ReadonlyMap<string, string> {
+  const heads = [...lines.matchAll(HEAD_LINE)].map(([, commit = '', name = '']) => [name, commit] as const)
+  // git allows a branch that is called refs/tags/v1.
+  return new Map(heads.filter(([name]) => !isTag(name)))
+}
+
+function readTags(lines: string): ReadonlyMap<string, string> {
+  return new Map([...lines.matchAll(TAG_LINE)].map(([, object = '', name = '', commit = object]) => [name, commit]))
+}
+
 function toListing({ previews }: GitSource, branch: string, lines: string): GitListing {
-  const all = new Map([...lines.matchAll(HEAD_LINE)].map(([, commit = '', name = '']) => [name, commit]))
-  const head = isBranchName(branch) ? all.get(branch) : undefined
+  const all = readHeads(lines)
+  const candidates = isTag(branch) ? readTags(lines) : all
+  const head = isBranchName(branch) ? candidates.get(branch) : undefined
   if (head !== undefined) {
     const others = previews ? selectHeads(all, previews.pattern) : []
     return { branch, heads: Object.fromEntries([[branch, head], ...others]) }
   }
+  if (isTag(branch)) throw notFound('no-such-branch', `it has no tag ${branch.slice(TAG_PREFIX.length)}`)
   if (all.size === 0) throw notFound('no-such-branch', 'it is empty; push a commit')
   throw notFound('no-such-branch', branch ? `it has no branch ${branch}` : 'it has no default branch; add #BRANCH')
 }
@@ -154,7 +179,7 @@ export function selectHeads(all: ReadonlyMap<string, string>, pattern: string): 
 }
 
 /**
- * Checks out the newest commit of a branch, without its history and its submodules.
+ * Checks out the newest commit of a branch or the commit of a tag, without its history and its submodules.
  *
  * @throws invalid-argument `bad-commit`; unavailable `no-room`; see `withGit`
  */
@@ -172,7 +197,8 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
     await git('init', '--quiet')
     // One pack, which the limit for files stops. Nothing else is fetched or started.
     const plain = ['--keep', '--depth=1', '--no-tags', '--no-recurse-submodules', '--no-auto-gc']
-    await git('fetch', '--quiet', ...plain, '--', source.url, `refs/heads/${branch}`).catch((error: unknown) => {
+    const ref = isTag(branch) ? branch : `refs/heads/${branch}`
+    await git('fetch', '--quiet', ...plain, '--', source.url, ref).catch((error: unknown) => {
       if (findLargestPack(folder) + BLOCK_BYTES < maxFileBytes) throw error
       throw maxFileBytes < MAX_COMMIT_BYTES ? noRoom() : invalidArgument('bad-commit', TOO_LARGE)
     })

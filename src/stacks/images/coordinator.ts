@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
-import { SHIPPED_DOCKERFILE } from '../../shared/base/built-images.ts'
+import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/base/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ImageParts } from './parts.ts'
@@ -106,7 +106,10 @@ export class ImageCoordinator {
       this.#noteFailure(work, attempts, attempt)
       const { reasons } = attempts
       if (FINAL_CODES.some((code) => hasCode(attempt.error, code)) || reasons.length >= MAX_FAILURES)
-        return { kind: 'result', result: { $case: lacksSpace(attempt.error) ? 'noSpace' : 'error', value: reasons.at(-1) ?? '' } }
+        return {
+          kind: 'result',
+          result: { $case: lacksSpace(attempt.error) ? 'noSpace' : 'error', value: reasons.at(-1) ?? '' },
+        }
       // After a failed build, the next node is tried at once.
       if (attempt.build === undefined)
         await sleep(this.#parts.clock, Math.min(FIRST_PAUSE_MS * 2 ** reasons.length, LONGEST_PAUSE_MS), signal)
@@ -187,6 +190,7 @@ function lacksSpace(error: unknown): boolean {
 }
 
 function describeImage({ spec }: BuildStep): string {
+  if (spec && isBasePlaceholder(spec.name)) return `the base image ${spec.name.split('/')[2] ?? ''} of ${spec.service}`
   return `the ${spec?.dockerfile === SHIPPED_DOCKERFILE ? 'mounted files' : 'image'} of ${spec?.service ?? ''}`
 }
 

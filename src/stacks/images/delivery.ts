@@ -155,7 +155,9 @@ class Delivery {
       const cause: unknown = (error as AggregateError).errors.find((each) => !isOfTransport(each))
       if (cause === undefined) return
       const [name = ''] = reference.split('@')
-      throw failedPrecondition('image-unavailable', `no node can get the image ${name}: ${messageOf(cause)}`, { facts: { lacksSpace: hasCode(cause, 'no-space') } })
+      throw failedPrecondition('image-unavailable', `no node can get the image ${name}: ${messageOf(cause)}`, {
+        facts: { lacksSpace: hasCode(cause, 'no-space') },
+      })
     }
   }
 

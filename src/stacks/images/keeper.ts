@@ -103,7 +103,11 @@ function needsOrder({ isManager, hasFiles, isCrowded, kept }: Inventory, { diges
   return isManager || hasFiles || isCrowded || kept.size > 0 || digests.length > 0 || obsolete.length > 0
 }
 
-function toOrder({ nodeId, builtTags, digests, hasFiles }: Inventory, plans: readonly KeepPlan[], kept: KeptImages): KeepOrder {
+function toOrder(
+  { nodeId, builtTags, digests, hasFiles }: Inventory,
+  plans: readonly KeepPlan[],
+  kept: KeptImages,
+): KeepOrder {
   const own = plans.filter(({ keeperIds, newKeeperIds }) => [...keeperIds, ...newKeeperIds].includes(nodeId))
   return {
     digests: own.map(({ reference }) => digestIn(reference)),

@@ -33,10 +33,7 @@ export function computeLimits({ description }: Node, deployer: StoredUser | unde
 }
 
 /** Returns the settings of the containers that execute RUN. */
-export function toHostConfig(
-  { limits, extraHosts, shmBytes }: BuildOrder,
-  network: string,
-): Partial<HostConfig> {
+export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, network: string): Partial<HostConfig> {
   return {
     NetworkMode: network,
     Memory: limits.memoryBytes,

@@ -113,7 +113,14 @@ export class NodeBuilds {
       const code = systemErrorCode(error) ?? ''
       const lacksSpace = FULL_DISK.includes(code)
       const isOfNode = lacksSpace || FAULTS_OF_NODE.includes(code)
-      return { failure: { message: output.hide(explainError(error)), isOfNode, lacksSpace } }
+      return {
+        failure: {
+          message: output.hide(explainError(error)),
+          isOfNode,
+          lacksSpace,
+          lacksFiles: code === 'context-incomplete',
+        },
+      }
     } finally {
       output.end()
     }

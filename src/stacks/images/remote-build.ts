@@ -2,7 +2,14 @@
 import type { BuildStep } from '../../../proto/gen/builds.ts'
 import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../../proto/gen/objects.ts'
 import { toBuiltTag } from '../../shared/base/built-images.ts'
-import { EssaimError, failedPrecondition, invalidArgument, messageOf, unavailable } from '../../shared/base/errors.ts'
+import {
+  EssaimError,
+  failedPrecondition,
+  invalidArgument,
+  messageOf,
+  unavailable,
+  hasCode,
+} from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { listBuildInputs } from '../../shared/dockerfile/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
@@ -41,10 +48,17 @@ type BuiltImage = NonNullable<BuildEvent['built']>
 export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promise<ImageBuild> {
   const { uploadScope, spec, node, key, signal } = build
   const sources = await findBases(parts, build)
-  const bases = Object.fromEntries(Object.entries(sources).map(([name, { reference }]) => [name, reference]))
-  await recordNewBases(parts, build, bases)
-  await parts.trees.bringTo(node.id, { stack: uploadScope, tree: spec.context }, signal)
-  const built = await follow(parts, build, toOrder(build, sources))
+  const foreign = Object.entries(sources).filter(([name]) => !Object.hasOwn(build.parents, name))
+  const bases = Object.fromEntries(foreign.map(([name, { reference }]) => [name, reference]))
+  // The next leader must find the same versions.
+  if (foreign.some(([name]) => build.knownBases[name] !== bases[name])) await record(parts, build, { bases })
+  for (const tree of [spec.context, ...listSources(spec, 'tree')])
+    await parts.trees.bringTo(node.id, { stack: uploadScope, tree }, signal)
+  const built = await follow(parts, build, toOrder(build, sources)).catch(async (error: unknown) => {
+    const lacksFiles = hasCode(error, 'build-failed') && error.facts['lacksFiles'] === true
+    if (lacksFiles) await record(parts, build, { bases, hasTriggers: true })
+    throw error
+  })
   const image = `${toBuiltTag(spec.name, built.digest)}@${built.digest}`
   if (node.role === NodeRole.MANAGER) {
     // Every node can fetch from a manager, and the keeper completes a copy that is late.
@@ -53,14 +67,16 @@ export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promis
     await checkWorkersResult(parts, build, built)
     await makeSecondCopy(parts, build, image)
   }
-  return ImageBuild.fromPartial({ key, image, architecture: built.architecture, bases })
+  return ImageBuild.fromPartial({ key, image, architecture: built.architecture, bases, hasTriggers: built.hasTriggers })
 }
 
-/** The next leader must find the same versions. */
-async function recordNewBases({ control }: ImageParts, build: RemoteBuild, bases: ImageBuild['bases']): Promise<void> {
-  const { releaseId, workKey, key, knownBases, signal } = build
-  if (Object.entries(bases).every(([name, reference]) => knownBases[name] === reference)) return
-  const result = { $case: 'built', value: ImageBuild.fromPartial({ key, bases }) } as const
+const listSources = ({ contexts }: BuildSpec, ...kinds: readonly string[]): readonly string[] =>
+  Object.values(contexts).flatMap(({ source }) => (source && kinds.includes(source.$case) ? source.value : []))
+
+/** Stores what is known of a build that has no image. */
+async function record({ control }: ImageParts, build: RemoteBuild, known: Partial<ImageBuild>): Promise<void> {
+  const { releaseId, workKey, key, signal } = build
+  const result = { $case: 'built', value: { ...ImageBuild.create({ key }), ...known } } as const
   await control.recordImageResult({ releaseId, key: workKey, result }, signal)
 }
 
@@ -79,7 +95,8 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
   const { spec, node, architecture, keeperIds, signal } = build
   const sources = new Map<string, FetchOrder>()
   try {
-    const names = listBuildInputs(spec.dockerfile, { ...spec, platform: `linux/${architecture}` }).images
+    const options = { ...spec, platform: `linux/${architecture}`, contexts: Object.keys(spec.contexts) }
+    const names = [...listBuildInputs(spec.dockerfile, options).images, ...listSources(spec, 'image', 'build')]
     if (names.length > MAX_BASE_IMAGES)
       throw invalidArgument('bad-dockerfile', `the Dockerfile names more than ${MAX_BASE_IMAGES} images`)
     for (const name of names) {
@@ -100,7 +117,8 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
 
 /** As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its name. */
 async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
-  const { deployer, knownBases, spec, signal } = build
+  const { deployer, knownBases, parents, spec, signal } = build
+  if (Object.hasOwn(parents, name)) return parents[name] ?? ''
   const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
   if (spec.pull) return await names.findInRegistry(deployer, name, login, signal)
   const loaded = await names.findOnManagers(deployer, name, signal)
@@ -115,6 +133,8 @@ function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, base
     uploadScope,
     name,
     context,
+    paths: spec.part?.paths,
+    contexts: toOrderedContexts(spec),
     dockerfile,
     args,
     target,
@@ -128,6 +148,14 @@ function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, base
     isOfDeployer: deployer !== undefined,
     limits: computeLimits(node, deployer),
   }
+}
+
+function toOrderedContexts({ contexts }: BuildSpec): BuildOrder['contexts'] {
+  const ordered = Object.entries(contexts).map(([name, { source, part }]) => {
+    const value = source?.value ?? ''
+    return [name, source?.$case === 'tree' ? { tree: value, paths: part?.paths } : { image: value }] as const
+  })
+  return Object.fromEntries(ordered)
 }
 
 /** Starts or joins the build, writes its log, and returns its result. */
@@ -148,9 +176,14 @@ async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, or
   }
 }
 
-function toError({ message, isOfNode, lacksSpace = false }: NonNullable<BuildEvent['failure']>): Error {
+function toError({
+  message,
+  isOfNode,
+  lacksSpace = false,
+  lacksFiles = false,
+}: NonNullable<BuildEvent['failure']>): Error {
   const text = toSafeText(message).slice(0, MAX_ERROR_LENGTH)
-  const details = { facts: { lacksSpace } }
+  const details = { facts: { lacksSpace, lacksFiles } }
   return isOfNode ? unavailable('node-failed', text, details) : failedPrecondition('build-failed', text, details)
 }
 

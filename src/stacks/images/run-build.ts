@@ -1,14 +1,14 @@
 /** Runs one build of a release on this node. */
 import { toBuiltTag } from '../../shared/base/built-images.ts'
-import { dataLoss, failedPrecondition, hasCode, permissionDenied } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import type { BuildReporter, BuildRequest } from '../../engine/build/index.ts'
 import { Printer } from '../../engine/build/printer.ts'
-import type { Checkouts } from '../file-trees/index.ts'
-import type { BuildOrder } from '../../shared/peer/calls/builds.ts'
+import type { BuildEvent, BuildOrder } from '../../shared/peer/calls/builds.ts'
 import type { ImageParts } from './parts.ts'
 import { formatMebibytes, toHostConfig, watchLimits } from './limits.ts'
-import { fetchImage, listBuiltTags, toScope } from './node-images.ts'
+import { listBuiltTags, toScope } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
+import { OrderedInputs, type OrderedBuild } from './build-inputs.ts'
 
 /** The exit code of a command that the kernel has killed. */
 const KILLED = 137
@@ -42,34 +42,25 @@ class StagePrinter extends Printer {
   override async removed(): Promise<void> {}
 }
 
-export interface OrderedBuild {
-  readonly order: BuildOrder
-  readonly checkouts: Checkouts
-  readonly output: RedactedOutput
-  readonly signal: AbortSignal
-}
-
 /**
  * Builds and tags the image. The stages get tags too, by which the next build removes them.
  *
- * @throws failed-precondition `command-failed`; resource-exhausted `no-space`, `build-too-large`; deadline-exceeded
+ * @throws failed-precondition `command-failed`, `context-incomplete`, `files-missing`; resource-exhausted `no-space`, `build-too-large`; deadline-exceeded
  * `build-timeout`; data-loss `object-damaged`; permission-denied `unknown-image`; the errors of the Dockerfile
  */
-export async function runBuild(
-  parts: ImageParts,
-  run: OrderedBuild,
-): Promise<{ digest: string; architecture: string }> {
+export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<NonNullable<BuildEvent['built']>> {
   const { builder, images, clock, dataRoot } = parts
   const { order, output } = run
   using limits = watchLimits(clock, dataRoot, order.limits)
   const signal = AbortSignal.any([run.signal, limits.signal])
+  const inputs = new OrderedInputs(parts, run)
   const printer = new StagePrinter(output)
   try {
-    const id = await builder.build(await toRequest(parts, run), printer, signal)
+    const id = await builder.build(await toRequest(parts, order, inputs), printer, signal)
     const { targetDigest: digest, architecture } = images.resolve(id)
     await images.tag(id, toBuiltTag(order.name, digest))
     await tagStages(parts, order, 'cache', printer.stageImages)
-    return { digest, architecture }
+    return { digest, architecture, hasTriggers: inputs.hasTriggers }
   } catch (error) {
     await tagStages(parts, order, 'failed', printer.stageImages)
     signal.throwIfAborted()
@@ -83,19 +74,15 @@ export async function runBuild(
   }
 }
 
-async function toRequest(parts: ImageParts, { order, checkouts, output }: OrderedBuild): Promise<BuildRequest> {
-  const { stack, context, dockerfile, secrets, bases } = order
-  const files = parts.store.of(order.uploadScope ?? stack)
-  if (!(await files.has(context))) throw dataLoss('object-damaged', "the node lacks some of the project's files")
+async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedInputs): Promise<BuildRequest> {
+  const { stack, context, paths, dockerfile, secrets, bases } = order
   // A base image can have ONBUILD instructions.
   const mayRun = /^\s*RUN\b/im.test(dockerfile) || Object.keys(bases).length > 0
+  // Shipped files have another name in each version, and would push out the contexts that are used again.
+  const files = await inputs.openFiles(mayRun ? order.name : '', { tree: context, paths })
   return {
-    context: {
-      dockerfile: async () => dockerfile,
-      // Shipped files have another name in each version, and would push out the contexts that are used again.
-      key: mayRun ? order.name : '',
-      receive: (folder, _paths, signal) => checkouts.write(files, context, folder, signal).then(() => context),
-    },
+    context: { ...files, dockerfile: async () => dockerfile },
+    contexts: await inputs.openNamed(),
     dockerfile: 'Dockerfile',
     tags: [],
     target: order.target,
@@ -107,10 +94,7 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     remove: true,
     forceRemove: true,
     platform: '',
-    container: toHostConfig(
-      order,
-      mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none',
-    ),
+    container: toHostConfig(order, mayRun && !order.noNetwork ? await parts.isolatedNetwork() : 'none'),
     allowsHostNetwork: false,
     credentials: async () => ({}),
     secret: async (id) => (Object.hasOwn(secrets, id) ? Buffer.from(secrets[id] ?? '', 'base64') : undefined),
@@ -118,13 +102,7 @@ async function toRequest(parts: ImageParts, { order, checkouts, output }: Ordere
     confinement: {
       scope: toScope(stack, order.isOfDeployer),
       onlyPublicDownloads: order.isOfDeployer,
-      findImage(name, { platform, signal }) {
-        const source = Object.hasOwn(bases, name) ? bases[name] : undefined
-        if (source === undefined)
-          throw permissionDenied('unknown-image', `the image ${name} must be named in the Dockerfile itself`)
-        output.write(` ---> Using ${source.reference}\n`)
-        return fetchImage(parts, source, { ...(platform && { platform }), ...(signal && { signal }) })
-      },
+      findImage: inputs.findImage,
     },
   }
 }

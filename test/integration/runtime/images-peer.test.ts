@@ -114,7 +114,8 @@ describe('images from another node', () => {
 
   test('the image of an old release first loses its unpacked layers, which return when a container needs them', async () => {
     const first = await openStore(place, 'packer')
-    const fetch = ({ images }: Store) => images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
+    const fetch = ({ images }: Store) =>
+      images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
     await fetch(first)
     const { Size } = first.images.inspect(imageId)
     const whole = first.images.usage().LayersSize

@@ -17,8 +17,18 @@ const ONE_OF_EACH = SPARE_KINDS.map((kind): Piece => [kind, 1])
 /** A disk of 100 blocks, on which each piece of spare data takes some. */
 function createDisk(percent: number, given: readonly Piece[], { totalBytes = 5e9, collectAt = 85 } = {}) {
   const state = { percent, pieces: [...given], deleted: [] as string[] }
-  const measure = () => ({ blocks: 100, bsize: totalBytes / 100, bavail: 100 - state.percent, bfree: 100 - state.percent, files: 0, ffree: 0 })
-  const collection = new DiskCollection({ measure, settle: async () => undefined, clock, logger: silentLogger }, collectAt)
+  const measure = () => ({
+    blocks: 100,
+    bsize: totalBytes / 100,
+    bavail: 100 - state.percent,
+    bfree: 100 - state.percent,
+    files: 0,
+    ffree: 0,
+  })
+  const collection = new DiskCollection(
+    { measure, settle: async () => undefined, clock, logger: silentLogger },
+    collectAt,
+  )
   for (const kind of SPARE_KINDS.toReversed())
     collection.register(kind, {
       async yieldOne() {
@@ -49,15 +59,20 @@ for (const [sentence, percent, options, deleted] of RUNS)
 
 test('work succeeds if it fits without the spare data, and no kind yields while an earlier one is left', async () => {
   const piece = fc.tuple(fc.constantFrom(...SPARE_KINDS), fc.integer({ min: 1, max: 5 }))
-  const property = fc.asyncProperty(fc.array(piece, { maxLength: 10 }), fc.nat(50), fc.nat(100), async (pieces, live, need) => {
-    const { state, collection } = createDisk(live + pieces.reduce((sum, [, size]) => sum + size, 0), pieces)
-    const work = collection.withRoom(async () => {
-      if (state.percent + need > 100) throw NO_SPACE
-    })
-    await (live + need <= 100 ? work : assert.rejects(work, NO_SPACE))
-    const inOrder = pieces.map(([kind]) => kind).sort((a, b) => SPARE_KINDS.indexOf(a) - SPARE_KINDS.indexOf(b))
-    assert.deepEqual(state.deleted, inOrder.slice(0, state.deleted.length))
-  })
+  const property = fc.asyncProperty(
+    fc.array(piece, { maxLength: 10 }),
+    fc.nat(50),
+    fc.nat(100),
+    async (pieces, live, need) => {
+      const { state, collection } = createDisk(live + pieces.reduce((sum, [, size]) => sum + size, 0), pieces)
+      const work = collection.withRoom(async () => {
+        if (state.percent + need > 100) throw NO_SPACE
+      })
+      await (live + need <= 100 ? work : assert.rejects(work, NO_SPACE))
+      const inOrder = pieces.map(([kind]) => kind).sort((a, b) => SPARE_KINDS.indexOf(a) - SPARE_KINDS.indexOf(b))
+      assert.deepEqual(state.deleted, inOrder.slice(0, state.deleted.length))
+    },
+  )
   await fc.assert(property)
 })
 
@@ -83,18 +98,28 @@ test('a kind that cannot be deleted does not hold the next one back', async () =
   assert.deepEqual(state.deleted, ['restore-points'])
 })
 
-for (const [percent, left] of [[90, ['busy', 'young', 'new']], [97, ['busy', 'new']]] as const)
+for (const [percent, left] of [
+  [90, ['busy', 'young', 'new']],
+  [97, ['busy', 'new']],
+] as const)
   test(`at ${percent} %, the containers of tasks stay if they are ${left.join(' or ')}, unless their release is old`, async () => {
     const { collection } = createDisk(percent, [])
     const minutesAgo = new Map(Object.entries({ busy: 60, old: 50, young: 5, new: 0.5, ofOldRelease: 0 }))
     const engine = {
-      endedTaskContainers: () => [...minutesAgo].map(([id, minutes]) => ({ id, finishedMs: clock.wallMs() - minutes * 60_000 })),
+      endedTaskContainers: () =>
+        [...minutesAgo].map(([id, minutes]) => ({ id, finishedMs: clock.wallMs() - minutes * 60_000 })),
       async remove(id: string) {
         if (id === 'busy') throw conflict('removal-in-progress', 'somebody else removes it')
         minutesAgo.delete(id)
       },
     }
-    const spare: SpareImages = { set: () => undefined, listContainers: () => ['ofOldRelease'], measure: () => 0, packOldest: () => false, removeOldest: async () => false }
+    const spare: SpareImages = {
+      set: () => undefined,
+      listContainers: () => ['ofOldRelease'],
+      measure: () => 0,
+      packOldest: () => false,
+      removeOldest: async () => false,
+    }
     registerSpareImages(collection, { engine, images: { spare, removeOldestOfTasks: async () => undefined }, clock })
     await collection.run()
     assert.deepEqual([...minutesAgo.keys()], left)

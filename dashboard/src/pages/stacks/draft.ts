@@ -1,5 +1,10 @@
 /** Turns what the user has entered into the request for a release, with the same code as `essaim stack deploy`. */
-import type { Release, ReleaseContent, ReleaseService } from '../../../../src/shared/api-types/releases.ts'
+import type {
+  Release,
+  ReleaseBuild,
+  ReleaseContent,
+  ReleaseService,
+} from '../../../../src/shared/api-types/releases.ts'
 import type { StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
@@ -97,9 +102,19 @@ function convert(draft: Draft, { running, variables, release }: Basis): ProjectR
   // In the project's folder, `.env` may have given it the password of the database.
   for (const [name, place] of running.specs.length > 0 ? unset : [])
     throw refuse(`${place}: the variable ${name} is not set; add it under “Variables”, or with essaim stack env set`)
-  const result = toRelease(file, { stack: draft.name || 'stack', running, keepsMissingFiles: running.specs.length > 0 })
+  const result = toRelease(file, {
+    stack: draft.name || 'stack',
+    running,
+    keepsMissingFiles: running.specs.length > 0,
+    findEarlierDockerfile: (name) => findEarlierBuild(release, name)?.Dockerfile,
+  })
   const Services = result.request.Services.map((service) => withEarlierFiles(service, release))
   return { ...result, request: { ...result.request, Services } }
+}
+
+function findEarlierBuild(release: ReleaseContent | undefined, name: string): ReleaseBuild | undefined {
+  const bases = Object.values(release?.Inputs ?? {}).flatMap(({ Build }) => Build?.Bases ?? [])
+  return bases.find(({ Name }) => Name === name) ?? release?.Inputs[name]?.Build
 }
 
 /** The browser has no folders, so builds and mounts get the project's files as the last release had them. */
@@ -111,10 +126,23 @@ function withEarlierFiles(service: ReleaseService, release: ReleaseContent | und
     throw refuse(`${name} needs files of the project; deploy it from its folder with essaim stack deploy`)
   }
   const { Build, Shipped } = service
-  const { Context, Dockerfile } = Build ? found(earlier?.Build) : { Context: '', Dockerfile: '' }
+  const withUploads = ({ Paths: _paths, ...build }: ReleaseBuild, owner: string): ReleaseBuild => {
+    const { Context, Paths, Dockerfile, Contexts } = found(findEarlierBuild(release, owner))
+    const named = Object.entries(build.Contexts ?? {}).map(
+      ([key, each]) => [key, 'Context' in each ? found(Contexts?.[key]) : each] as const,
+    )
+    return {
+      ...build,
+      Context,
+      Dockerfile: build.Dockerfile || Dockerfile,
+      ...(Paths && { Paths }),
+      ...(build.Contexts && { Contexts: Object.fromEntries(named) }),
+      ...(build.Bases && { Bases: build.Bases.map((base) => ({ ...withUploads(base, base.Name), Name: base.Name })) }),
+    }
+  }
   return {
     ...service,
-    ...(Build && { Build: { ...Build, Context, Dockerfile: Build.Dockerfile || Dockerfile } }),
+    ...(Build && { Build: withUploads(Build, name) }),
     ...(Shipped && {
       Shipped: Shipped.map(({ Target }) => found(earlier?.Shipped?.find((each) => each.Target === Target))),
     }),

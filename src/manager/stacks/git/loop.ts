@@ -1,11 +1,12 @@
 /** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
-import { ReleaseState, type GitBranch, type GitSource } from '../../../../proto/gen/objects.ts'
+import { ReleaseState, type GitBranch, type GitSource, type Release } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { isAutomationPaused } from '../../service-state.ts'
 import { isInProgress, listServices, releaseId } from '../releases/records.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { findReleaseCause } from '../../../shared/causes/releases.ts'
 import { isPreview, isWaiting, writeSource } from './branches.ts'
 import { removeSome } from './previews.ts'
 
@@ -78,10 +79,17 @@ function removePreviews(view: WriteView, { branches }: GitSource): ReadonlySet<G
   return removed
 }
 
+/** The second attempt sends the whole context of the service. There is no third. */
+function needsSecondAttempt(view: ReadView, release: Release): boolean {
+  const previous = view.get('release', releaseId(release.stack, release.number - 1))
+  return findReleaseCause(release)?.code === 'context-incomplete' && previous?.causeJson !== release.causeJson
+}
+
 function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   const release = view.get('release', releaseId(branch.stack, branch.release))
   if (branch.outcome !== 'running' || (release !== undefined && isInProgress(release))) return branch
   if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
+  if (release && needsSecondAttempt(view, release)) return { ...branch, outcome: 'failed', commit: '', digest: '' }
   // Without a digest, the next commit is tried even if it has the same files.
   return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '' }
 }

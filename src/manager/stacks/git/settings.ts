@@ -8,7 +8,7 @@ import { invalidArgument } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
-import { parseGitAddress } from '../../../shared/syntax/git-address.ts'
+import { parseGitAddress, TAG_PREFIX } from '../../../shared/syntax/git-address.ts'
 import type { ReadView } from '../../store/index.ts'
 import { createDeployKey } from './deploy-key.ts'
 import {
@@ -108,7 +108,9 @@ function withCredentials(source: GitSource, update: StackGitUpdate): GitSource {
 function withAddresses({ view, user }: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   if (update.URL === undefined && current.url === '')
     throw bad('URL', `stack ${current.id} follows no repository; run "essaim stack deploy --git URL ${current.id}"`)
-  const { url, branch, isSsh } = parseGitAddress(update.URL ?? `${current.url}#${current.branch}`)
+  const { url, branch: named, isSsh } = parseGitAddress(update.URL ?? `${current.url}#${current.branch}`)
+  // The same command must still mean the tag, also if somebody has pushed a branch of that name.
+  const branch = url === current.url && current.branch === TAG_PREFIX + named ? current.branch : named
   const source = url === current.url ? current : toOtherRepository(current, url, isSsh)
   const { WebURL: webUrl = source.webUrl, CA: caPem = source.caPem } = update
   if (webUrl !== '' && (!webUrl.startsWith('https:') || parseGitAddress(webUrl).branch !== ''))

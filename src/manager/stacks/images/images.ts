@@ -1,6 +1,13 @@
 /** Puts the results of a release's builds into the specs of its services, and tells how far the builds are. */
-import { Placement, type ImageBuild, type ReleaseImages, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import {
+  Placement,
+  type BuildSpec,
+  type ImageBuild,
+  type ReleaseImages,
+  type ServiceSpec,
+} from '../../../../proto/gen/objects.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
+import { isBasePlaceholder, isShippedPlaceholder } from '../../../shared/base/built-images.ts'
 
 export interface ImagesState {
   readonly state: 'running' | 'done' | 'failed'
@@ -11,6 +18,8 @@ export interface ImagesState {
   readonly builds: readonly {
     readonly service: string
     readonly state: 'pending' | 'running' | 'done' | 'failed'
+    /** It has failed because a base image reads files that were not uploaded. */
+    readonly lacksFiles: boolean
     /** Such as `on manager2`. */
     readonly progress: string
   }[]
@@ -32,7 +41,7 @@ export function withBuiltImages(view: ReadView, releaseId: string, spec: Service
 export function withImages(spec: ServiceSpec, builds: readonly ImageBuild[]): ServiceSpec {
   const { task } = spec
   if (task?.runtime?.$case !== 'container' || builds.length === 0) return spec
-  const find = (name: string) => builds.find((build) => build.name === name && build.image !== '')
+  const find = (name: string) => builds.find((build) => build.name === name && isForServices(build))
   const container = task.runtime.value
   const own = find(container.image)
   const mounts = container.mounts.map((mount) => ({ ...mount, source: find(mount.source)?.image ?? mount.source }))
@@ -57,7 +66,12 @@ export function imagesState(view: ReadView, releaseId: string): ImagesState {
   const builds = images.builds.map((build) => {
     const hostname = view.get('node', build.nodeId)?.description?.hostname
     const progress = hostname === undefined ? '' : `on ${hostname}`
-    return { service: build.service, state: toBuildState(images, build), progress }
+    return {
+      service: build.service,
+      state: toBuildState(images, build),
+      progress,
+      lacksFiles: build.image === '' && build.hasTriggers === true,
+    }
   })
   return { state: toWorkState(images), error: images.error, lacksSpace: images.lacksSpace === true, builds }
 }
@@ -77,5 +91,30 @@ function toBuildState(images: ReleaseImages, build: ImageBuild): ImagesState['st
 export function provenImages(view: ReadView, releaseId: string): readonly string[] {
   const stack = releaseId.slice(0, releaseId.lastIndexOf('/'))
   const builds = imagesOfStack(view, stack).flatMap((images) => images.builds)
-  return builds.map(({ image }) => image).filter((image) => image !== '')
+  return builds.filter(isForServices).map(({ image }) => image)
+}
+
+/** An image that only other builds use may have files of its author that no service has got. */
+const isForServices = ({ name, image }: ImageBuild): boolean => image !== '' && !isBasePlaceholder(name)
+
+/** Returns those of a release's builds from whose images this one is made. */
+export function listParents({ contexts }: BuildSpec, builds: readonly ImageBuild[]): readonly ImageBuild[] {
+  const names = Object.values(contexts).flatMap(({ source }) => (source?.$case === 'build' ? source.value : []))
+  return names.sort().flatMap((name) => builds.find((build) => build.name === name) ?? [])
+}
+
+/** Returns `ReleaseContent.NeedsWholeContext`. An old build had its whole context, and keeps it until its files change. */
+export function listContextNeeds(view: ReadView, releaseId: string): Readonly<Record<string, boolean>> {
+  const builds = view.get('releaseImages', releaseId)?.builds.filter(({ name }) => !isShippedPlaceholder(name)) ?? []
+  const needs = new Map<string, boolean>()
+  for (const [service, own] of Map.groupBy(builds, (build) => build.service)) {
+    if (own.some(({ hasTriggers, image }) => hasTriggers ?? image !== '')) needs.set(service, true)
+    else if (own.every(({ image }) => image !== '')) needs.set(service, false)
+  }
+  return Object.fromEntries(needs)
+}
+
+/** Returns true for a built image of an old release that no node has any more. */
+export function hasYielded(view: ReadView, stack: string, image: string): boolean {
+  return imagesOfStack(view, stack).some(({ builds }) => builds.some((build) => build.lost && build.image === image))
 }

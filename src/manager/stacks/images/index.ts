@@ -10,5 +10,14 @@
 export { listMissingBuilders } from './builders.ts'
 export { startImages } from './delivery.ts'
 export { createBuildHandlers, type BuildHandlers } from './handlers.ts'
-export { endImages, imagesState, provenImages, withBuiltImages, withImages, type ImagesState } from './images.ts'
+export {
+  endImages,
+  hasYielded,
+  imagesState,
+  listContextNeeds,
+  provenImages,
+  withBuiltImages,
+  withImages,
+  type ImagesState,
+} from './images.ts'
 export { planBuilds } from './reuse.ts'

@@ -1,6 +1,12 @@
 /** Lists what the nodes must keep for the stored releases, and which nodes can take a copy. */
 import type { KeptImages } from '../../../../proto/gen/builds.ts'
-import { ReleaseOrigin, ReleaseState, type Release, type ReleaseImages, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import {
+  ReleaseOrigin,
+  ReleaseState,
+  type Release,
+  type ReleaseImages,
+  type ServiceSpec,
+} from '../../../../proto/gen/objects.ts'
 import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
 import { digestIn, toUploadScope } from '../../../shared/base/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -42,12 +48,18 @@ export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spa
   const needed = stacks.flatMap((ofStack) => listNeededReleases(view, ofStack))
   const neededSpecs = [...view.list('service')].flatMap(({ spec, previousSpec }) => [spec, previousSpec])
   const listImages = (of: readonly Release[], specs: readonly (ServiceSpec | undefined)[]): ReadonlySet<string> => {
-    const references = [...of.flatMap((release) => listReleaseImages(view, release)), ...specs.flatMap(listPinnedImages)]
+    const references = [
+      ...of.flatMap((release) => listReleaseImages(view, release)),
+      ...specs.flatMap(listPinnedImages),
+    ]
     return new Set(references.map(digestIn))
   }
-  const listTrees = (of: readonly Release[]): ReadonlySet<string> => new Set(of.flatMap((release) => listUploads(view, release)))
+  const listTrees = (of: readonly Release[]): ReadonlySet<string> =>
+    new Set(of.flatMap((release) => listUploads(view, release)))
   return {
-    spareImages: [...listImages(releases, listServiceSpecs(view)).difference(listImages(needed, neededSpecs))].reverse(),
+    spareImages: [
+      ...listImages(releases, listServiceSpecs(view)).difference(listImages(needed, neededSpecs)),
+    ].reverse(),
     spareTrees: [...listTrees(releases).difference(listTrees(needed))].slice(0, MAX_SPARE_TREES).reverse(),
   }
 }
@@ -67,7 +79,10 @@ function listNeededReleases(view: ReadView, releases: readonly Release[]): reado
 
 function listUploads(view: ReadView, { id }: Release): readonly string[] {
   const inputs = JSON.parse(view.get('releaseContent', id)?.inputsJson || '{}') as ReleaseContent['Inputs']
-  return Object.values(inputs).flatMap(({ Build, Shipped }) => [...(Build ? [Build] : []), ...Shipped].map(({ Context }) => Context))
+  const builds = Object.values(inputs).flatMap(({ Build }) => (Build ? [Build, ...(Build.Bases ?? [])] : []))
+  const named = builds.flatMap(({ Contexts = {} }) => Object.values(Contexts))
+  const shipped = Object.values(inputs).flatMap(({ Shipped = [] }) => Shipped)
+  return [...builds, ...named, ...shipped].flatMap((each) => ('Context' in each ? each.Context : []))
 }
 
 const unique = (values: readonly string[]): readonly string[] => [...new Set(values)]

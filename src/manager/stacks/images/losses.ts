@@ -27,14 +27,18 @@ export async function recordLosses(store: Store, lost: ReadonlySet<string>, sign
 /** Only spare images count. The others never yield, so their node or their backup can still bring them back. */
 async function recordLostBuilds(store: Store, lost: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
   const spare = new Set(lost.size === 0 ? [] : store.view(listSpare).spareImages)
-  const isLost = ({ image }: ImageBuild): true | undefined => (lost.has(image) && spare.has(digestIn(image))) || undefined
+  const isLost = ({ image }: ImageBuild): true | undefined =>
+    (lost.has(image) && spare.has(digestIn(image))) || undefined
   const all = store.view((view) => [...view.list('releaseImages')])
   const outdated = all.filter(({ builds }) => builds.some((build) => build.lost !== isLost(build)))
   for (const { id } of outdated)
     await store.update((view) => {
       const images = view.get('releaseImages', id)
       if (images === undefined) return
-      view.update('releaseImages', { ...images, builds: images.builds.map((build) => ({ ...build, lost: isLost(build) })) })
+      view.update('releaseImages', {
+        ...images,
+        builds: images.builds.map((build) => ({ ...build, lost: isLost(build) })),
+      })
     }, signal)
 }
 

@@ -1,5 +1,6 @@
 /** Decides which images a release must build, and which it takes from an earlier release with the same inputs. */
 import { hash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import { ImageBuild, TaskState, type BuildSpec, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import {
   ADMIN,
@@ -16,7 +17,7 @@ import {
 import { isWanted, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { belongsOn } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
-import { imagesOfStack } from './images.ts'
+import { imagesOfStack, listParents } from './images.ts'
 import { architectureOf } from './nodes.ts'
 
 interface BuildContext {
@@ -29,6 +30,7 @@ interface BuildContext {
 /**
  * Returns an earlier build or a new one for each spec. Only a new one has no `image`.
  *
+ * @param specs each after those that it needs
  * @param services the release's specs, with placeholders
  */
 export function planBuilds(
@@ -36,11 +38,26 @@ export function planBuilds(
   specs: readonly BuildSpec[],
   services: readonly ServiceSpec[],
 ): ImageBuild[] {
-  return specs.map((spec) => {
-    const users = services.filter(({ task }) => imagesIn(task).includes(spec.name))
-    const build = findReusable(context, spec, users) ?? createBuild(context, spec)
-    return recordsAuthors(context.view) ? build : { ...build, author: undefined }
-  })
+  const plan = (mayReuse: (build: ImageBuild) => boolean): ImageBuild[] => {
+    const builds: ImageBuild[] = []
+    for (const spec of specs) {
+      const users = services.filter(({ task }) => imagesIn(task).includes(spec.name))
+      const earlier = findReusable(context, spec, users)
+      const parents = listParents(spec, builds).map(({ image }) => image)
+      const fits = earlier !== undefined && mayReuse(earlier) && isDeepStrictEqual(earlier.parents, parents)
+      builds.push(fits ? { ...earlier, service: spec.service } : createBuild(context, spec))
+    }
+    return builds
+  }
+  const isOwn = ({ author }: ImageBuild): boolean => author === context.deployerId
+  const first = plan(() => true)
+  const parents = specs.flatMap((spec) => listParents(spec, first))
+  // A new build reads all files of its parents, and runs their code with its own secrets. So they must be its author's.
+  const hasOwnParents = first.every(({ spec }) => spec === undefined || listParents(spec, first).every(isOwn))
+  const builds = hasOwnParents
+    ? first
+    : plan((build) => isOwn(build) || parents.every(({ name }) => name !== build.name))
+  return recordsAuthors(context.view) ? builds : builds.map((build) => ({ ...build, author: undefined }))
 }
 
 function createBuild({ deployerId }: BuildContext, spec: BuildSpec): ImageBuild {
@@ -61,7 +78,8 @@ function computeKey(spec: BuildSpec, isOfDeployer: boolean): string {
   const { name, context, dockerfile, target, platform, extraHosts, noNetwork } = spec
   const pairs = [spec.args, spec.labels].map((values) => Object.entries(values).sort())
   const inputs = [name, context, dockerfile, target, platform, extraHosts, noNetwork, pairs, isOfDeployer]
-  return hash('sha256', JSON.stringify(inputs))
+  const contexts = Object.entries(spec.contexts).map(([key, { source }]) => [key, source?.$case, source?.value])
+  return hash('sha256', JSON.stringify([...inputs, ...contexts.sort()]))
 }
 
 /** Returns the newest build that has the same inputs, and an author whom the services may trust. */

@@ -10,13 +10,18 @@ import type {
 } from '../../../../proto/gen/builds.ts'
 import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
 import { ADMIN, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
-import { toUploadScope } from '../../../shared/base/built-images.ts'
+import { toUploadScope, usesContexts } from '../../../shared/base/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import { AUTHORS_LEVEL, OLDEST_LEVEL, SPARE_IMAGES_LEVEL } from '../../../shared/base/feature-level.ts'
+import {
+  AUTHORS_LEVEL,
+  OLDEST_LEVEL,
+  SPARE_IMAGES_LEVEL,
+  BUILD_CONTEXTS_LEVEL,
+} from '../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
-import { endImages, imagesOfStack } from './images.ts'
+import { endImages, imagesOfStack, listParents } from './images.ts'
 import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
 
 /** Returns `ImageWork.key`. The time tells a release from one of a removed stack with the same name. */
@@ -66,8 +71,7 @@ function assignBuild(
     spec,
     service,
     workersOnly: deployer?.spec?.workersOnly === true,
-    // An older node would look for a deployer's files among those of the admins.
-    level: author === ADMIN ? OLDEST_LEVEL : AUTHORS_LEVEL,
+    level: computeLevel(spec, author),
   })
   if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
   return {
@@ -77,11 +81,19 @@ function assignBuild(
     node,
     deployer,
     uploadScope: toUploadScope(stack, author),
+    parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),
     knownBases: listKnownBases(view, stack, deployer?.id ?? ADMIN),
     keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
     architecture: architectureOf(node),
   }
+}
+
+/** Returns the feature level that the build's node must support. */
+function computeLevel(spec: BuildSpec, author: string): number {
+  if (usesContexts(spec)) return BUILD_CONTEXTS_LEVEL
+  // An older node would look for a deployer's files among those of the admins.
+  return author === ADMIN ? OLDEST_LEVEL : AUTHORS_LEVEL
 }
 
 function readEarlierBuilds(
@@ -135,9 +147,14 @@ export function recordResult(view: WriteView, { result, ...work }: ImageResult):
 }
 
 /** A build reports its base images before it runs. With its image, the store forgets the spec and the secrets in it. */
-function recordBuild(view: WriteView, images: ReleaseImages, { key, image, architecture, bases }: ImageBuild): void {
-  if (image === '') updateBuild(view, images, key, { bases })
-  else updateBuild(view, images, key, { image, architecture, bases, spec: undefined })
+function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild): void {
+  const { key, image, architecture, bases } = result
+  const spec = images.builds.find((build) => build.key === key)?.spec
+  if (spec === undefined) return
+  const hasTriggers = (view.cluster()?.featureLevel ?? 0) >= BUILD_CONTEXTS_LEVEL ? result.hasTriggers : undefined
+  const parents = listParents(spec, images.builds).map((parent) => parent.image)
+  if (image === '') updateBuild(view, images, key, { bases, hasTriggers })
+  else updateBuild(view, images, key, { image, architecture, bases, hasTriggers, parents, spec: undefined })
 }
 
 function updateBuild(view: WriteView, images: ReleaseImages, key: string, change: Partial<ImageBuild>): void {

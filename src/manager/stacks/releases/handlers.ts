@@ -12,7 +12,7 @@ import {
   permissionDenied,
 } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
-import { startImages } from '../images/index.ts'
+import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
@@ -75,7 +75,13 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
     },
 
     async getReleaseContent(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
-      return store.view((view) => reply(toContentJson(contentOf(view, findOwnRelease(view, selector, call)))))
+      return store.view((view) => {
+        const release = findOwnRelease(view, selector, call)
+        return reply({
+          ...toContentJson(contentOf(view, release)),
+          NeedsWholeContext: listContextNeeds(view, release.id),
+        })
+      })
     },
 
     async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {

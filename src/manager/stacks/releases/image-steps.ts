@@ -10,6 +10,8 @@ export function followBuild(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
   const { builds, state, error, lacksSpace } = imagesState(run.view, run.release.id)
   const ownStates = builds.filter(({ service }) => service === step.name).map((build) => build.state)
+  if (ownStates.includes('failed') && builds.some(({ lacksFiles }) => lacksFiles))
+    return failed({ code: 'context-incomplete', service: step.name }, step.name)
   if (ownStates.includes('failed') && lacksSpace) return failed({ code: 'disk-full', quote: error }, step.name)
   if (ownStates.includes('failed')) return failed({ code: 'build-failed', service: step.name, quote: error }, step.name)
 

@@ -13,6 +13,7 @@ import { withRunningState } from '../../service-versions.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, runsDatabase } from '../../volumes/index.ts'
 import { hasImageBackup } from '../../backup/index.ts'
+import { hasYielded } from '../images/index.ts'
 import { describeSchemaDifferences } from './data-history.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
@@ -46,7 +47,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   if (number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
   if (images.some(isPlaceholder)) throw refuse(target, 'its images were never built')
-  if (images.some((image) => target.lostImages.includes(image) && !hasImageBackup(view, image)))
+  if (images.some((image) => hasYielded(view, stack, image) && !hasImageBackup(view, image)))
     throw refuse(target, 'no node that answers has its images any more; deploy the files of that release instead')
   for (const { name, spec } of entries) {
     requireConfigs(draft, target, spec)

@@ -73,7 +73,11 @@ async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment
   await rm(path)
 }
 
-async function deleteFiles(archive: string, { maxBytes, maxAgeMs, yieldBytes = 0 }: ArchiveLimits, clock: Clock): Promise<void> {
+async function deleteFiles(
+  archive: string,
+  { maxBytes, maxAgeMs, yieldBytes = 0 }: ArchiveLimits,
+  clock: Clock,
+): Promise<void> {
   const files = await listFiles(archive)
   const usedBytes = files.reduce((sum, { bytes }) => sum + Math.max(bytes, MIN_FILE_BYTES), 0)
   const limits = {

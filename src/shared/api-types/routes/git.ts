@@ -23,7 +23,7 @@ export type PreviewOptions = Infer<typeof PreviewOptions>
 
 /** A field that is absent keeps its value. An empty text removes it. */
 export const StackGitUpdate = z.strictObject({
-  /** `https://…`, `ssh://…` or `git@host:path`, with an optional `#branch`. Another address drops all credentials. */
+  /** `https://…`, `ssh://…` or `git@host:path`, with an optional `#branch` or `#tag`. Another address drops all credentials. */
   URL: z.optional(TEXT),
   /** Paths of Compose files in the repository. By default, the usual file at its top. */
   Files: z.optional(TEXTS),
@@ -75,7 +75,7 @@ export const StackGit = z.object({
   Stack: TEXT,
   /** Without the branch. */
   URL: TEXT,
-  /** Empty until the server has named its default branch. */
+  /** Empty until the server has named its default branch. A tag is `refs/tags/NAME`. */
   Branch: TEXT,
   Files: TEXTS,
   AdminRights: FLAG,

@@ -22,6 +22,8 @@ export const StackSpecs = z.object({
   Volumes: TEXTS,
   /** All networks of the cluster that the user sees. */
   Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT })),
+  /** The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do. */
+  WholeContexts: z.optional(TEXTS),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -47,9 +49,26 @@ export const ReleaseDependency = z.object({
 })
 export type ReleaseDependency = Infer<typeof ReleaseDependency>
 
-export const ReleaseBuild = z.strictObject({
+export const UploadedContext = z.strictObject({
   /** The digest of a tree of files that the client has uploaded for this stack. A plan needs no upload. */
   Context: TREE,
+  /** The tree has only the files of these sources of the Dockerfile. A build that reads others fails. */
+  Paths: z.optional(TEXTS),
+})
+export type UploadedContext = Infer<typeof UploadedContext>
+
+/** Files, the name of an image, or the `Name` of one of the build's `Bases`. */
+export const AdditionalContext = z.union([
+  UploadedContext,
+  z.strictObject({ Image: TEXT }),
+  z.strictObject({ Base: TEXT }),
+])
+export type AdditionalContext = Infer<typeof AdditionalContext>
+
+export const BuildOptions = z.strictObject({
+  ...UploadedContext.shape,
+  /** Each replaces the image or stage of its name, in `FROM` and `--from`. */
+  Contexts: z.optional(z.record(TEXT, AdditionalContext)),
   /** The text of the Dockerfile. */
   Dockerfile: TEXT.check(z.minLength(1), z.maxLength(MAX_DOCKERFILE_LENGTH, 'is longer than 128 KiB')),
   Args: z.optional(TEXT_MAP),
@@ -57,8 +76,6 @@ export const ReleaseBuild = z.strictObject({
   Labels: z.optional(TEXT_MAP),
   /** For `RUN --mount=type=secret,id=ID`: the data of each ID, in base64. The cluster forgets it after the build. */
   Secrets: z.optional(z.record(TEXT, z.base64('must be base64'))),
-  /** The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`. */
-  RegistryAuth: z.optional(TEXT_MAP),
   /** As `host:address`. */
   ExtraHosts: z.optional(TEXTS),
   Network: z.optional(z.literal('none')),
@@ -68,6 +85,22 @@ export const ReleaseBuild = z.strictObject({
   Platform: z.optional(TEXT.check(z.regex(/^linux\/\w+(\/\w+)?$/, 'must be a platform such as linux/arm64'))),
   NoCache: z.optional(FLAG),
   Pull: z.optional(FLAG),
+})
+export type BuildOptions = Infer<typeof BuildOptions>
+
+export const BaseBuild = z.strictObject({
+  ...BuildOptions.shape,
+  /** That of its service, which need not be in the release. A release builds each name once. */
+  Name: TEXT.check(z.maxLength(128)),
+})
+export type BaseBuild = Infer<typeof BaseBuild>
+
+export const ReleaseBuild = z.strictObject({
+  ...BuildOptions.shape,
+  /** The value of the header X-Registry-Auth for the registries of base images, by domain, such as `docker.io`. */
+  RegistryAuth: z.optional(TEXT_MAP),
+  /** The other builds of the project that it needs. Each may use those before it. */
+  Bases: z.optional(z.array(BaseBuild).check(z.maxLength(20))),
 })
 export type ReleaseBuild = Infer<typeof ReleaseBuild>
 
@@ -291,6 +324,8 @@ export const ReleaseContent = z.object({
   Specs: z.array(JSON_OBJECT),
   /** By service: the uploaded files from which its images were made. */
   Inputs: z.record(TEXT, z.pick(ReleaseService, { Build: true, Shipped: true })),
+  /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
+  NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
 

@@ -17,12 +17,19 @@ const FETCH_ORDER = z.object({
 })
 export type FetchOrder = MessageOf<typeof FETCH_ORDER>
 
+/** Without `paths`, the tree has all files. */
+const CONTEXT_FILES = z.object({ tree: DIGEST, paths: z.optional(TEXTS) })
+export type OrderedFiles = MessageOf<typeof CONTEXT_FILES>
+
 /** The first frame of the stream `build.run`. It is too large for a request. */
 export const BUILD_ORDER = z.object({
   stack: z.string(),
   /** The placeholder of the image. */
   name: z.string(),
   context: DIGEST,
+  paths: z.optional(TEXTS),
+  /** The named contexts. An `image` is a key of `bases`. */
+  contexts: z.optional(z.record(z.string(), z.union([CONTEXT_FILES, z.object({ image: z.string() })]))),
   /** Whose uploads have the context. A leader before level 8 sends none, and means the stack's. */
   uploadScope: z.optional(z.string()),
   dockerfile: z.string(),
@@ -45,8 +52,21 @@ export type BuildOrder = MessageOf<typeof BUILD_ORDER>
 /** The frames with which the node answers. An empty one is a heartbeat. One with `built` or `failure` is the last. */
 export const BUILD_EVENT = z.object({
   log: z.optional(z.string()),
-  built: z.optional(z.object({ digest: DIGEST, architecture: z.string().check(z.regex(/^\w{1,16}$/)) })),
-  failure: z.optional(z.object({ message: z.string(), isOfNode: z.boolean(), lacksSpace: z.optional(z.boolean()) })),
+  built: z.optional(
+    z.object({
+      digest: DIGEST,
+      architecture: z.string().check(z.regex(/^\w{1,16}$/)),
+      hasTriggers: z.optional(z.boolean()),
+    }),
+  ),
+  failure: z.optional(
+    z.object({
+      message: z.string(),
+      isOfNode: z.boolean(),
+      lacksSpace: z.optional(z.boolean()),
+      lacksFiles: z.optional(z.boolean()),
+    }),
+  ),
 })
 export type BuildEvent = MessageOf<typeof BUILD_EVENT>
 

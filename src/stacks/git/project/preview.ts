@@ -6,7 +6,7 @@
 import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
-import { referencesIn } from '../../../shared/compose/builds.ts'
+import { referencesIn } from '../../../shared/compose/build-options.ts'
 import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
 import { listed } from '../../../shared/compose/merge.ts'
 import { nameOf } from '../../../shared/compose/names.ts'

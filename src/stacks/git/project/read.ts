@@ -1,12 +1,10 @@
 /** Turns a checkout into the request for a release, as the `essaim` command does with a folder. */
 import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
-import { join, relative } from 'node:path'
 import { serialize } from 'node:v8'
-import { IgnoreRules } from '../../../shared/api-types/dockerignore.ts'
 import { invalidArgument, messageOf } from '../../../shared/base/errors.ts'
 import { loadComposeFiles, type ComposeFile } from '../../../shared/compose/load.ts'
-import { toRelease, withContexts, type ProjectRelease, type Upload } from '../../../shared/compose/release.ts'
+import { toRelease, withContexts, type ProjectRelease } from '../../../shared/compose/release.ts'
 import { toRunningStack } from '../../../shared/compose/running.ts'
 import { LocalTrees, type LocalObjects } from '../../file-trees/local.ts'
 import { addProjectPath } from '../../file-trees/project.ts'
@@ -15,6 +13,7 @@ import { WORK_TREE, type ProjectOrder, type ReadProject } from './contract.ts'
 import { createFolder, TOP, toRealPath } from './folder.ts'
 import { findUrl } from './hosts.ts'
 import { toPreviewFile, toPreviewRequest, toPreviewVariables } from './preview.ts'
+import { UnfetchedFiles } from './unfetched.ts'
 
 /** As for a deployer's request to the Engine API. essaimd and the leader have to parse it. */
 const MAX_REQUEST_LENGTH = 2 << 20
@@ -40,7 +39,8 @@ const withShortPaths = (text: string): string =>
 async function convert(root: string, order: ProjectOrder): Promise<ReadProject> {
   const { stack, preview, variables: stackVariables } = order
   const read = new Map<string, string>()
-  const folder = createFolder(root, (path, content) => read.set(path, hash('sha256', content)))
+  const unfetched = new UnfetchedFiles(root, order.submodules)
+  const folder = unfetched.guard(createFolder(root, (path, content) => read.set(path, hash('sha256', content))))
   const environment = preview ? toPreviewVariables(stack, preview) : {}
   const loaded = loadComposeFiles(order.files, { folder, environment, stackVariables })
   const file = preview ? toPreviewFile(loaded, order.owner) : loaded
@@ -49,8 +49,8 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const local = new LocalTrees(objects)
   const trees = new Map<string, string>()
   for (const upload of uploads) {
-    refuseSubmodules(root, upload, order.submodules)
-    trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path)))
+    const visit = unfetched.createVisitor(upload)
+    trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path), visit))
   }
   const filled = withContexts(request, (id) => trees.get(id) ?? '')
   const services = Object.keys(Object(file.tree['services']) as object).map((name) => `${stack}_${name}`)
@@ -89,18 +89,4 @@ function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed, previe
     ({ ID, Text }) => `${Text}: essaim stack update --redeploy --confirm ${ID} ${stack}`,
   )
   throw invalidArgument('unconfirmed', lines.join('\n'))
-}
-
-/** A submodule could name any repository that the credentials can read. Without its files, a site would be broken. */
-function refuseSubmodules(root: string, { path, ignore }: Upload, submodules: readonly string[]): void {
-  const real = toRealPath(root, path) ?? ''
-  const rules = new IgnoreRules(ignore)
-  for (const submodule of submodules) {
-    const below = relative(real, join(root, submodule))
-    if (!below.startsWith('..') && (below === '' || !rules.excludes(below)))
-      throw invalidArgument(
-        'bad-commit',
-        `${submodule} is a submodule, and those are not fetched; copy its files into the repository, fetch them in the Dockerfile, or list it in .dockerignore`,
-      )
-  }
 }

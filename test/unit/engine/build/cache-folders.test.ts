@@ -27,7 +27,8 @@ for (const [sentence, steps, bootId, files] of HISTORIES)
   test(`a cache mount ${sentence}`, async () => {
     using root = mkdtempDisposableSync(join(tmpdir(), 'essaim-caches-'))
     const { uid, gid } = userInfo()
-    const take = (from: CacheFolders) => from.take({ id: 'npm', sharing: 'shared', mode: 0o755, uid, gid }, new AbortController().signal)
+    const take = (from: CacheFolders) =>
+      from.take({ id: 'npm', sharing: 'shared', mode: 0o755, uid, gid }, new AbortController().signal)
     const clock = new ManualClock()
     const before = new CacheFolders(root.path, clock, 'first')
     await before.start()

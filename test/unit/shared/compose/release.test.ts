@@ -463,3 +463,62 @@ test("the stack's variables override the shell and .env, and stand in for that f
   assert.match(withFile.warnings.join('\n'), /yaml:5: the variable C is not set.*\nthe stack has its own variable A/)
   assert.deepEqual(at(serviceOf(convert({})), `${CONTAINER}.Env`), ['A=stack', 'URL=stack  '])
 })
+
+describe('the contexts of a build', () => {
+  const BASE = '  base: { build: base, image: "shared:latest", profiles: [build] }\n'
+  const buildOf = (Dockerfile: string, { build = '.', base = 'FROM os', wholeContexts = [] as string[] } = {}) => {
+    const files = { ...FILES, Dockerfile, 'base/Dockerfile': base }
+    return serviceOf(release(web(`build: ${build}`, BASE), { running: { ...NOTHING_RUNS, wholeContexts } }, files))
+      .Build!
+  }
+
+  for (const [sentence, Dockerfile, options, paths] of [
+    ['only its sources', 'FROM os\nCOPY ./b *.json /\nRUN --mount=source=a,target=/a true', {}, ['*.json', 'a', 'b']],
+    ['nothing of an unused stage', 'FROM os\nCOPY . .\nFROM os', {}, []],
+    [
+      'the sources of all platforms',
+      'FROM os AS amd64\nCOPY a /\nFROM os AS arm64\nCOPY b /\nFROM $TARGETARCH',
+      {},
+      ['a', 'b'],
+    ],
+    ['nothing for an invalid Dockerfile', 'FROM os\nCOPI . .', {}, []],
+    ['everything for a variable', 'FROM os\nCOPY $A /', {}, undefined],
+    [
+      'everything for ONBUILD in a base of the project',
+      'FROM shared',
+      { base: 'FROM os\nONBUILD COPY a /' },
+      undefined,
+    ],
+    ['everything once the cluster has met ONBUILD', 'FROM os', { wholeContexts: Array.of('shop_web') }, undefined],
+  ] as const)
+    test(`a build uploads ${sentence}`, () => assert.deepEqual(buildOf(Dockerfile, options).Paths, paths))
+
+  test('a name that the project builds means that build, except in its own Dockerfile', () => {
+    const { Contexts, Bases } = buildOf('ARG B=docker.io/library/shared\nFROM $B\nCOPY --from=web a a', {
+      base: 'FROM shared',
+    })
+    assert.deepEqual(Contexts, { 'docker.io/library/shared': { Base: 'shop_base' } })
+    assert.deepEqual(
+      Bases?.map((base) => [base.Name, base.Contexts]),
+      [['shop_base', undefined]],
+    )
+  })
+
+  test('additional contexts are folders, services and images, and an unused one is not sent', () => {
+    const build = '{ additional_contexts: [a=./site, "b=service:base", "c=docker-image://os:2", d=./empty] }'
+    assert.deepEqual(buildOf('FROM b\nCOPY --from=a x /\nCOPY --from=c y /', { build }).Contexts, {
+      a: { Context: 'context /shop/site ["x"]', Paths: ['x'] },
+      b: { Base: 'shop_base' },
+      c: { Image: 'os:2' },
+    })
+  })
+
+  test('a cycle and a context that cannot be had are refused with their line', () => {
+    assert.throws(() => buildOf('FROM shared', { base: 'FROM web' }), /compose.yaml:4: .*web -> base -> web/)
+    for (const context of ['./nowhere', 'service:nobody', 'https://example.org/a.git'])
+      assert.throws(
+        () => buildOf('FROM a', { build: `{ additional_contexts: { a: "${context}" } }` }),
+        /:4: services.web.build.additional_contexts/,
+      )
+  })
+})

@@ -1,0 +1,235 @@
+/** Finds what a service's build reads: which files of its contexts, and which other builds of the project. */
+import type {
+  BaseBuild,
+  BuildOptions,
+  AdditionalContext,
+  ReleaseBuild,
+  UploadedContext,
+} from '../api-types/releases.ts'
+import { resolvePath } from '../base/clean-path.ts'
+import { EssaimError } from '../base/errors.ts'
+import { listBuildInputs, MAIN_CONTEXT, toContextName, type BuildInputs } from '../dockerfile/index.ts'
+import { listSecretFiles, readBuildSection, type BuildSection } from './build-options.ts'
+import type { Conversion } from './conversion.ts'
+import { errorAt } from './errors.ts'
+import { basename, isRemote, readText } from './files.ts'
+import { buildOf, parsePairs } from './merge.ts'
+import { hostPath } from './mounts.ts'
+import { parseList, parseText, tree, type Tree } from './values.ts'
+import { PATCH_KEY } from './spec-patch.ts'
+
+/** Files that the client sends to the cluster before the release. */
+export interface Upload {
+  /** Stands in the request's `Context` fields until `withContexts` replaces it by the digest. */
+  readonly id: string
+  /** An absolute path. For a file, the tree has only this file, under its own name. */
+  readonly path: string
+  readonly kind: 'context' | 'folder' | 'file'
+  /** The text of the `.dockerignore` that applies. Empty for what is no build context. */
+  readonly ignore: string
+  /** The files of the project's build secrets. They are left out of a context, which the build node keeps on its disk. */
+  readonly without?: readonly string[]
+  /** The paths and patterns that the Dockerfile reads. Absent if it may read any file. */
+  readonly paths?: readonly string[]
+  /** The Dockerfile has `COPY . .` or the like. */
+  readonly isCopiedWhole?: boolean
+}
+
+/** The cluster chooses the platform later, and a Dockerfile may choose its stages by it. */
+const PLATFORMS = ['linux/amd64', 'linux/arm64']
+const SERVICE_PREFIX = 'service:'
+const IMAGE_PREFIX = 'docker-image://'
+/** `COPY . .` and `ADD --chown=app ./ /app`, but not from another stage. */
+const COPIES_ALL = /^[ \t]*(?:COPY|ADD)[ \t]+(?:--(?!from=|exclude=)\S+[ \t]+)*(?:\[ *")?(?:\.\/?|\*)["\s]/im
+
+/** A context as the Compose file has it: a folder, or already what the request needs. */
+type WrittenContext = { readonly folder: string } | AdditionalContext
+
+/**
+ * Returns the build that gives a service its image, and the files to upload for it.
+ *
+ * @param builder the service that has the `build` section
+ * @throws invalid-argument `compose-file`
+ */
+export function toBuild(
+  conversion: Conversion,
+  service: string,
+  builder: string,
+): { readonly build: ReleaseBuild; readonly uploads: readonly Upload[] } {
+  const graph = new BuildGraph(conversion, service)
+  const build = graph.convert(builder, [])
+  return { build: { ...build, ...(graph.bases.length > 0 && { Bases: graph.bases }) }, uploads: graph.uploads }
+}
+
+class BuildGraph {
+  /** Each comes after those that it needs. */
+  readonly bases: BaseBuild[] = []
+  readonly uploads: Upload[] = []
+  readonly #conversion: Conversion
+  readonly #service: string
+  /** Also those with a profile: a base image often has one, so that it does not run. */
+  readonly #services: ReadonlyMap<string, Tree>
+
+  constructor(conversion: Conversion, service: string) {
+    this.#conversion = conversion
+    this.#service = service
+    const written = Object.entries(tree(conversion.file.tree['services']))
+    this.#services = new Map(written.map(([name, each]) => [name, tree(each)]))
+  }
+
+  /** @param waiting the services whose builds need this one */
+  convert(name: string, waiting: readonly string[]): BuildOptions {
+    const chain = [...waiting, name]
+    if (waiting.includes(name))
+      throw refusal(`services.${name}.build`, `the builds need each other: ${chain.join(' -> ')}`)
+    const service = tree(this.#services.get(name))
+    const build = buildOf(service['build'])
+    const path = hostPath(contextOf(service), this.#conversion.file.folder)
+    const { options, ignoreFile } = readBuildSection(
+      this.#conversion,
+      name,
+      { ...build, platform: service['platform'] },
+      path,
+    )
+    const written = parsePairs(build['additional_contexts'])
+    const inputs = readInputs(options, Object.keys(written))
+
+    const contexts = new Map<string, WrittenContext>()
+    for (const image of inputs.images) {
+      const builder = this.#findBuilder(image, name)
+      if (builder !== undefined) contexts.set(image, this.#addBase(builder, chain))
+    }
+    for (const key of inputs.contexts) contexts.set(key, this.#readContext(parseText(written[key]) ?? '', chain))
+
+    const isWhole = this.#needsWholeContext(name, inputs)
+    const select = (context: string): Pick<Upload, 'paths'> => {
+      const paths = isWhole ? undefined : inputs.pathsIn(context)
+      return paths ? { paths } : {}
+    }
+    const named = [...contexts].map(([key, each]): readonly [string, AdditionalContext] => [
+      key,
+      'folder' in each ? this.#addUpload(each.folder, resolvePath(each.folder, '.dockerignore'), select(key)) : each,
+    ])
+    const isCopiedWhole = inputs.pathsIn(MAIN_CONTEXT) === undefined && COPIES_ALL.test(options.Dockerfile)
+    const main = this.#addUpload(path, ignoreFile, { ...select(MAIN_CONTEXT), isCopiedWhole })
+    return { ...main, ...options, ...(named.length > 0 && { Contexts: Object.fromEntries(named) }) }
+  }
+
+  /** Only a build finds the ONBUILD instructions of a foreign image. The name of such an image usually tells, and saves that attempt. */
+  #needsWholeContext(name: string, { images }: Inputs): boolean {
+    const { stack, wholeContexts } = this.#conversion
+    if (wholeContexts === undefined) return true
+    const inCluster =
+      parseText(tree(this.#services.get(this.#service)?.[PATCH_KEY])['Name']) ?? `${stack}_${this.#service}`
+    if (wholeContexts.includes(inCluster) || wholeContexts.includes(`${stack}_${name}`)) return true
+    return (
+      images.some((image) => image.includes('onbuild')) ||
+      this.bases.some(({ Dockerfile }) => /^[ \t]*ONBUILD\b/im.test(Dockerfile))
+    )
+  }
+
+  /** Returns the service that builds an image of this name. A service that extends an image may keep that image's name. */
+  #findBuilder(image: string, user: string): string | undefined {
+    const givesName = (service: string): boolean =>
+      this.#listImageNames(service).map(toContextName).includes(toContextName(image))
+    if (givesName(user)) return undefined
+    const enabledFirst = [...this.#conversion.services.keys(), ...this.#services.keys()]
+    return enabledFirst.find((service) => givesName(service) && this.#isBuilt(service))
+  }
+
+  /** Without `image`, Compose names an image after the project and the service. */
+  #listImageNames(name: string): readonly string[] {
+    const { stack, file } = this.#conversion
+    const service = tree(this.#services.get(name))
+    const image = parseText(service['image'])
+    // A preview has the Dockerfiles of its stack.
+    const projects = [
+      stack,
+      stack.replace(/-preview-.*/, ''),
+      parseText(file.tree['name']) ?? basename(file.folder.workingDir).toLowerCase(),
+    ]
+    const own = image ? [image] : projects.map((project) => `${project}-${name}`)
+    return [...own, ...(parseList(tree(service['build'])['tags']) ?? [])]
+  }
+
+  #isBuilt(name: string): boolean {
+    const { stack, findEarlierDockerfile } = this.#conversion
+    const service = tree(this.#services.get(name))
+    if (!service['build'] || (service['image'] && service['pull_policy'] === 'always')) return false
+    return this.#isFolder(contextOf(service)) || findEarlierDockerfile(`${stack}_${name}`) !== undefined
+  }
+
+  #isFolder(context: string): boolean {
+    const { folder } = this.#conversion.file
+    return !isRemote(context) && folder.inspect?.(hostPath(context, folder))?.kind === 'folder'
+  }
+
+  #addBase(service: string, waiting: readonly string[]): AdditionalContext {
+    const Name = `${this.#conversion.stack}_${service}`
+    if (this.bases.every((base) => base.Name !== Name)) this.bases.push({ ...this.convert(service, waiting), Name })
+    return { Base: Name }
+  }
+
+  #readContext(value: string, waiting: readonly string[]): WrittenContext {
+    const { file, keepsMissingFiles } = this.#conversion
+    const user = waiting.at(-1) ?? ''
+    const place = `services.${user}.build.additional_contexts`
+    if (value.startsWith(IMAGE_PREFIX)) {
+      const Image = value.slice(IMAGE_PREFIX.length)
+      const builder = this.#findBuilder(Image, user)
+      return builder === undefined ? { Image } : this.#addBase(builder, waiting)
+    }
+    if (value.startsWith(SERVICE_PREFIX)) {
+      const service = value.slice(SERVICE_PREFIX.length)
+      if (this.#isBuilt(service)) return this.#addBase(service, waiting)
+      throw refusal(place, `the project builds no service ${service}; for an image, write ${IMAGE_PREFIX}NAME`)
+    }
+    if (isRemote(value) || value === '')
+      throw refusal(
+        place,
+        `write a folder of the project, ${SERVICE_PREFIX}NAME or ${IMAGE_PREFIX}NAME; ADD can fetch a repository`,
+      )
+    if (!keepsMissingFiles && !this.#isFolder(value)) throw refusal(place, `the folder ${value} does not exist`)
+    return { folder: hostPath(value, file.folder) }
+  }
+
+  #addUpload(path: string, ignoreFile: string, use: Pick<Upload, 'paths' | 'isCopiedWhole'>): UploadedContext {
+    const { file } = this.#conversion
+    const hasRules = file.folder.read(ignoreFile) !== undefined
+    const ignore = hasRules ? readText(file.folder, ignoreFile) : ''
+    const without = listSecretFiles(file)
+    const id = `context ${path} ${hasRules ? ignoreFile : ''}${use.paths ? JSON.stringify(use.paths) : ''}`
+    this.uploads.push({ id, path, kind: 'context', ignore, ...use, ...(without.length > 0 && { without }) })
+    return { Context: id, ...(use.paths && { Paths: use.paths }) }
+  }
+}
+
+const refusal = (place: string, text: string): Error => errorAt(place, `${place}: ${text}`)
+
+const contextOf = (service: Tree): string => parseText(buildOf(service['build'])['context']) ?? '.'
+
+type Inputs = Omit<BuildInputs, 'paths'>
+
+/** Returns what the Dockerfile reads on any platform. An invalid one reads nothing, and its build reports the mistake. */
+function readInputs(
+  { Dockerfile, Target = '', Args = {}, Platform }: BuildSection['options'],
+  contexts: readonly string[],
+): Inputs {
+  const plans = (Platform ? [Platform] : PLATFORMS).flatMap((platform) => {
+    try {
+      return listBuildInputs(Dockerfile, { target: Target, args: Args, platform, contexts })
+    } catch (error) {
+      if (error instanceof EssaimError) return []
+      throw error
+    }
+  })
+  const unite = (lists: readonly (readonly string[])[]): readonly string[] => [...new Set(lists.flat())].sort()
+  return {
+    images: unite(plans.map(({ images }) => images)),
+    contexts: unite(plans.map((plan) => plan.contexts)),
+    pathsIn(context) {
+      const lists = plans.map((plan) => plan.pathsIn(context))
+      return lists.every((paths) => paths !== undefined) ? unite(lists) : undefined
+    },
+  }
+}

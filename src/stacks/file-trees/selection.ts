@@ -1,0 +1,101 @@
+/** Finds the files of a context that the sources of a Dockerfile can reach. It may find too many, but never too few. */
+import { readdirSync, readlinkSync, type Dirent } from 'node:fs'
+import { join, posix, sep } from 'node:path'
+import { Glob } from '../../shared/base/glob.ts'
+
+/** As in Linux. The build reports a longer chain. */
+const MAX_LINKS = 40
+const ROOT = '.'
+
+const isPattern = (part: string): boolean => /[*?[]/.test(part)
+
+export class Selection {
+  readonly #root: string
+  readonly #isIgnored: (path: string) => boolean
+  /** These are needed with everything below them. */
+  readonly #whole = new Set<string>()
+  /** The folders and links on the way to them. */
+  readonly #passed = new Set<string>()
+  readonly #searched = new Set<string>()
+
+  /**
+   * @param sources relative paths and patterns, with slashes
+   * @param isIgnored returns true if nothing at or below a path belongs to the context
+   */
+  constructor(root: string, sources: readonly string[], isIgnored: (path: string) => boolean) {
+    this.#root = root
+    this.#isIgnored = isIgnored
+    for (const source of sources) this.#search(ROOT, source.split('/'), 0)
+  }
+
+  has(path: string): boolean {
+    if (this.#passed.has(path)) return true
+    for (let above = path; above !== ROOT; above = posix.dirname(above)) if (this.#whole.has(above)) return true
+    return this.#whole.has(ROOT)
+  }
+
+  #pass(path: string): void {
+    for (let above = path; above !== ROOT; above = posix.dirname(above)) this.#passed.add(above)
+  }
+
+  #keep(path: string): void {
+    this.#whole.add(path)
+    this.#pass(path)
+  }
+
+  /** @param folder a path without links @param links how many were followed to get here */
+  #search(folder: string, parts: readonly string[], links: number): void {
+    const key = JSON.stringify([folder, parts])
+    if (links > MAX_LINKS || this.#searched.has(key)) return
+    this.#searched.add(key)
+    const [part, ...rest] = parts
+    if (part === '' || part === '.') this.#search(folder, rest, links)
+    // As in a build, a link cannot lead out of the context.
+    else if (part === '..') this.#search(posix.dirname(folder), rest, links)
+    else if (part === '**') this.#searchAnyDepth(folder, rest, links)
+    else if (part === undefined || part.includes('**')) this.#keep(folder)
+    else this.#searchNames(folder, part, rest, links)
+  }
+
+  #searchAnyDepth(folder: string, rest: readonly string[], links: number): void {
+    this.#search(folder, rest, links)
+    // Without `--parents`, it means one name, which may be a link.
+    this.#searchNames(folder, '*', rest, links)
+    for (const entry of this.#list(folder))
+      if (entry.isDirectory()) this.#search(posix.join(folder, entry.name), ['**', ...rest], links)
+  }
+
+  #searchNames(folder: string, part: string, rest: readonly string[], links: number): void {
+    const glob = isPattern(part) ? toGlob(part) : undefined
+    for (const entry of this.#list(folder).filter(({ name }) => name === part || glob?.matches(name))) {
+      const path = posix.join(folder, entry.name)
+      if (entry.name === part || entry.isSymbolicLink()) this.#pass(path)
+      if (entry.isSymbolicLink()) {
+        const target = readlinkSync(join(this.#root, path)).replaceAll(sep, '/')
+        this.#search(target.startsWith('/') ? ROOT : folder, [...target.split('/'), ...rest], links + 1)
+      } else if (entry.isDirectory()) this.#search(path, rest, links)
+      else if (rest.length === 0) this.#keep(path)
+    }
+  }
+
+  /** An unreadable folder is kept, so that reading the tree reports it. So is an empty one, which may be a submodule. */
+  #list(folder: string): readonly Dirent[] {
+    try {
+      const entries = readdirSync(join(this.#root, folder), { withFileTypes: true })
+      if (entries.length === 0) this.#keep(folder)
+      return entries.filter(({ name }) => !this.#isIgnored(posix.join(folder, name)))
+    } catch {
+      this.#keep(folder)
+      return []
+    }
+  }
+}
+
+/** A name such as `a[` is no valid pattern, and matches only itself. */
+function toGlob(part: string): Glob | undefined {
+  try {
+    return new Glob(part, { folders: true })
+  } catch {
+    return undefined
+  }
+}

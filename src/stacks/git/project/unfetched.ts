@@ -1,0 +1,87 @@
+/**
+ * Refuses a commit whose stack uses what a checkout lacks: submodules, and the files of Git LFS. A submodule could name any
+ * repository that the credentials can read. Without these files, a site would be broken.
+ */
+import { readlinkSync } from 'node:fs'
+import { join, relative } from 'node:path'
+import { ignorePatterns } from '../../../shared/api-types/dockerignore.ts'
+import { resolvePath } from '../../../shared/base/clean-path.ts'
+import { invalidArgument, unlessErrno } from '../../../shared/base/errors.ts'
+import { basename, dirname, type ComposeFolder } from '../../../shared/compose/files.ts'
+import type { Upload } from '../../../shared/compose/release.ts'
+import { isLfsPointer, type Visitor } from '../../file-trees/local.ts'
+import { TOP, toRealPath } from './folder.ts'
+
+/** As in Linux. */
+const MAX_LINKS = 40
+const WAY_OUT = 'deploy from a complete checkout with "essaim stack deploy", for example in CI'
+const WAY_OUT_OF_BUILDS = `fetch it in the Dockerfile, list it in .dockerignore, or ${WAY_OUT}`
+
+/** All its checks throw invalid-argument `bad-commit`. */
+export class UnfetchedFiles {
+  readonly #root: string
+  /** The paths of their empty folders on this machine. */
+  readonly #submodules: ReadonlySet<string>
+
+  constructor(root: string, submodules: readonly string[]) {
+    this.#root = root
+    this.#submodules = new Set(submodules.map((path) => join(root, path)))
+  }
+
+  /** Returns the folder with checks. A path in a submodule would otherwise count as missing, and might become a volume. */
+  guard(folder: ComposeFolder): ComposeFolder {
+    return {
+      ...folder,
+      read: (path) => {
+        this.#checkPath(path)
+        const content = folder.read(path)
+        if (content && isLfsPointer(content)) throw refusePointer(relative(TOP, path), `or ${WAY_OUT}`)
+        return content
+      },
+      inspect: (path) => {
+        this.#checkPath(path)
+        return folder.inspect?.(path)
+      },
+    }
+  }
+
+  /** Returns the check for the files of an upload. */
+  createVisitor({ path: top, kind, ignore, paths }: Upload): Visitor {
+    const advice = kind === 'context' ? WAY_OUT_OF_BUILDS : `or ${WAY_OUT}`
+    // With `*` and `!lib/src`, the submodule `lib` is not in the tree, but a part of it should be.
+    const exceptions = paths === undefined ? ignorePatterns(ignore).filter((pattern) => pattern.startsWith('!')) : []
+    for (const pattern of exceptions) this.#checkPath(`${top}/${pattern.slice(1)}`)
+    return (path, found) => {
+      if (found === 'lfs-pointer') throw refusePointer(relative(this.#root, path), advice)
+      if (this.#submodules.has(path)) throw refuseSubmodule(relative(this.#root, path), advice)
+    }
+  }
+
+  #checkPath(path: string, links = 0): void {
+    if (this.#submodules.size === 0 || !path.startsWith(`${TOP}/`) || links > MAX_LINKS) return
+    const real = toRealPath(this.#root, path)
+    if (real !== undefined && this.#submodules.has(real))
+      throw refuseSubmodule(relative(this.#root, real), `or ${WAY_OUT}`)
+    if (real !== undefined) return
+    const target = this.#readLink(path)
+    if (target === undefined) this.#checkPath(dirname(path), links)
+    else this.#checkPath(target, links + 1)
+  }
+
+  /** Returns where a link leads, also if nothing is there. Returns undefined for anything else. */
+  #readLink(path: string): string | undefined {
+    const folder = toRealPath(this.#root, dirname(path))
+    if (folder === undefined) return undefined
+    const target = unlessErrno(['ENOENT', 'ENOTDIR', 'EINVAL'], () => readlinkSync(join(folder, basename(path))))
+    return target && TOP + resolvePath(`/${relative(this.#root, folder)}`, target)
+  }
+}
+
+const refuseSubmodule = (path: string, advice: string): Error =>
+  invalidArgument(
+    'bad-commit',
+    `${path} is a submodule, and those are not fetched; copy its files into the repository, ${advice}`,
+  )
+
+const refusePointer = (path: string, advice: string): Error =>
+  invalidArgument('bad-commit', `${path} is in Git LFS, which is not fetched; commit the file itself, ${advice}`)
