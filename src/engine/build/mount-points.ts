@@ -1,10 +1,13 @@
 /** Keeps the empty files and folders out of an image that the OCI runtime creates for the mounts of a RUN. */
-import { closeSync, lstatSync, rmdirSync, unlinkSync } from 'node:fs'
+import { closeSync, fstatSync, lstatSync, rmdirSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
-import { unlessErrno } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessErrno } from '../../shared/base/errors.ts'
 import type { RunMount } from '../../shared/dockerfile/index.ts'
 import type { BuildImages } from '../../runtime/image/index.ts'
-import { followLinks, openFolderAt, toBytes, within, withRoot } from '../../runtime/tree/index.ts'
+import { followLinks, ON_PATH, openFolderAt, toBytes, within, withRoot } from '../../runtime/tree/index.ts'
+
+/** Each is removed by its whole path, while essaimd does nothing else. */
+const MAX_NEW_FOLDERS = 64
 
 /** A target that the image lacks. All names are byte strings. */
 export interface NewMountPoint {
@@ -13,7 +16,7 @@ export interface NewMountPoint {
   readonly missing: readonly string[]
 }
 
-/** Returns what the runtime will create for these mounts. @throws invalid-argument `too-many-links` */
+/** Returns what the runtime will create for these mounts. @throws invalid-argument `too-many-links`, `tree-too-deep` */
 export async function listMountPoints(
   images: BuildImages,
   imageId: string,
@@ -23,6 +26,8 @@ export async function listMountPoints(
   const tree = await images.openImage(imageId, false)
   try {
     const trails = withRoot(tree.folder, (root) => mounts.map(({ target }) => followLinks(root, toBytes(target), true)))
+    if (trails.some(({ missing }) => missing.length > MAX_NEW_FOLDERS))
+      throw invalidArgument('tree-too-deep', `the target of a mount needs more than ${MAX_NEW_FOLDERS} new folders`)
     return trails.map(({ way, missing }) => ({ folder: way.at(-1)?.path ?? '', missing }))
   } finally {
     tree.close()
@@ -33,10 +38,24 @@ export async function listMountPoints(
 export function removeMountPoints(changes: string, points: readonly NewMountPoint[]): void {
   withRoot(changes, (root) => {
     for (const { folder, missing } of points) {
-      const names = [...missing]
-      while (names.length > 0 && removeIfEmpty(root, posix.join('/', folder, names.join('/')))) names.pop()
+      for (let length = missing.length; length > 0; length -= 1) {
+        const path = posix.join('/', folder, missing.slice(0, length).join('/'))
+        if (!removeIfEmpty(root, path)) clearStickyBit(root, path)
+      }
     }
   })
+}
+
+/** crun creates folders with the mode 1755. */
+function clearStickyBit(root: number, path: string): void {
+  const folder = openFolderAt(root, path)
+  if (folder === undefined) return
+  try {
+    const { mode } = fstatSync(folder)
+    if ((mode & 0o1777) === 0o1755) ON_PATH.chmod(folder, mode & 0o6777)
+  } finally {
+    closeSync(folder)
+  }
 }
 
 function removeIfEmpty(root: number, path: string): boolean {

@@ -4,7 +4,7 @@
  * The mounts are in the layer store's folder for unfinished work. After a crash, the next start unmounts and deletes
  * them. They are not synced: a layer that is made from one is protected by its blob (layer-store.ts).
  */
-import { mkdir } from 'node:fs/promises'
+import { chmod, chown, lstat, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ChangedFolder, MapFolder } from '../layers/contract.ts'
 import { mountOverlay, unmountOverlay } from '../layers/overlay-mount.ts'
@@ -78,6 +78,8 @@ export async function openTree(
   ]
   for (const each of [upper, work, folder, empty]) await mkdir(each, { mode: 0o755 })
   try {
+    // Layers have relative paths, and no attributes for the root.
+    if (lower[0]?.startsWith('/') === true) await copyAccess(lower[0], upper)
     // The kernel needs at least one lower folder, and two for a read-only mount.
     const all = [...lower, upper, empty]
       .filter((each) => !writable || each !== upper)
@@ -107,4 +109,11 @@ export async function openTree(
       onClosed()
     },
   }
+}
+
+/** The root of a mount has the owner and mode of its upper folder. */
+async function copyAccess(from: string, to: string): Promise<void> {
+  const { uid, gid, mode } = await lstat(from)
+  await chown(to, uid, gid)
+  await chmod(to, mode & 0o7777)
 }

@@ -105,7 +105,8 @@ export class ClientFiles implements ContextSource {
       const progress = (bytes: number): void => status('transferring context:', bytes, false)
       const { bytes, version } = await receiveFolder(this.#session, {
         folder: name,
-        ...(paths === undefined ? {} : { paths }),
+        // The client follows each link only once, so `link` must come before `link/file`.
+        ...(paths === undefined ? {} : { paths: paths.toSorted() }),
         excluded: ignorePatterns(ignored),
         destination: folder,
         keep: this.key !== '',
