@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { gzipSync } from 'node:zlib'
 import type { ImagesCheckReport } from '../../src/shared/api-types/images.ts'
 import { DOCKER, eventually, runCommand } from '../kit/cluster.ts'
 import { paxRecords, rawMember, rawTar, type RawMember } from '../kit/raw-tar.ts'
@@ -201,6 +202,8 @@ describe('tar extracts only the entries that Essaim has checked', () => {
     ])
     const { text } = await host.daemon.call('POST', '/images/create?fromSrc=-', Buffer.concat(folders.flat()))
     assert.match(text, /memory exhausted/)
+    const archive = { name: 'a.tar', data: gzipSync(Buffer.concat(folders.flat()), { level: 1 }) }
+    assert.match(await build('FROM scratch\nADD a.tar /', '', archive), /memory exhausted/)
   })
 })
 

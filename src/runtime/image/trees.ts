@@ -79,7 +79,7 @@ export async function openTree(
   for (const each of [upper, work, folder, empty]) await mkdir(each, { mode: 0o755 })
   try {
     // Layers have relative paths, and no attributes for the root.
-    if (lower[0]?.startsWith('/') === true) await copyAccess(lower[0], upper)
+    if (lower[0]?.startsWith('/') === true) await copyAccess(place(lower[0]), place(upper))
     // The kernel needs at least one lower folder, and two for a read-only mount.
     const all = [...lower, upper, empty]
       .filter((each) => !writable || each !== upper)

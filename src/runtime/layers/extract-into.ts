@@ -7,6 +7,7 @@
 import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
+import { Allowance } from '../../shared/base/allowance.ts'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import {
   ENTRIES_AT_ONCE,
@@ -37,6 +38,10 @@ export interface ExtractIntoOptions {
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK, S_IFIFO } = constants
 const MAX_ENTRIES = 10_000_000
+/** The names and attributes of folders stay in memory until the end. One header can have a megabyte of them. */
+const MAX_FOLDER_BYTES = 64 << 20
+/** Memory for an extended attribute or a number of a sparse map, besides its text. */
+const RECORD_BYTES = 64
 
 /**
  * Unpacks into the folder at `path`. Restores owners, permissions, times and extended attributes. Replaces
@@ -85,11 +90,19 @@ const attributesOf = (header: TarHeader): Attributes => ({
   details: header.details(),
 })
 
+function estimateBytes({ attributes, sparse }: TarDetails): number {
+  const textBytes = [...attributes].reduce((sum, [name, value]) => sum + name.length + value.length, 0)
+  return textBytes + RECORD_BYTES * (attributes.size + (sparse?.map?.length ?? 0))
+}
+
 class EntryWriter {
   readonly #options: ExtractIntoOptions
   readonly #folders: TargetFolders<Attributes>
   #file: { readonly fd: number; readonly writer: FileWriter; readonly attributes: Attributes } | undefined
   #steps = 0
+  readonly #memory = new Allowance(MAX_FOLDER_BYTES, () =>
+    invalidArgument('bad-archive', "the names and attributes of the archive's folders are too large"),
+  )
 
   constructor(openPath: (path: string) => number, path: string, options: ExtractIntoOptions) {
     this.#options = options
@@ -152,7 +165,9 @@ class EntryWriter {
     if (present?.isDirectory() === false && this.#options.noOverwriteDirNonDir)
       throw invalidArgument('overwrite-refused', `cannot overwrite non-directory "${toText(name)}" with directory`)
     if (present?.isDirectory() !== true) mkdirSync(await this.#clear(parents, name), 0o700)
-    this.#folders.list(name, attributesOf(header))
+    const attributes = attributesOf(header)
+    this.#memory.spend(header.path.length + estimateBytes(attributes.details))
+    this.#folders.list(name, attributes)
   }
 
   /** Removes the entry that has this name, if any, and returns its path. */

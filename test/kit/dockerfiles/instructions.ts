@@ -58,7 +58,13 @@ const FILE_SOURCES = words(
 const FOLDER_SOURCES = words('. ./ src src/ src/. src/* s?c empty to-folder *')
 const IMAGE_SOURCES = words('/home/app /home/ /home/app/* home/app/own /srv /etc/pass* /etc/none*')
 const INVALID = [
-  ...['COPY missing /', 'COPY missing/* /x/', 'COPY a.txt /etc/passwd/x', 'COPY src /etc/passwd', 'COPY --from=more a /'],
+  ...[
+    'COPY missing /',
+    'COPY missing/* /x/',
+    'COPY a.txt /etc/passwd/x',
+    'COPY src /etc/passwd',
+    'COPY --from=more a /',
+  ],
   ...[
     'WORKDIR /etc/passwd',
     'ENV A=${N:?}',

@@ -55,9 +55,12 @@ const IMAGES = {
 }
 
 /** BuildKit's errors for Dockerfiles that Essaim builds. docs/reference/build.md lists them. */
-const ONLY_BUILDKIT_REFUSES = [/cannot replace to directory/, /cannot copy to non-directory/,
+const ONLY_BUILDKIT_REFUSES = [
+  /cannot replace to directory/,
+  /cannot copy to non-directory/,
   // The folder of a pattern without a match exists, but buildx has not sent it.
-/lstat \S+\/(?:etc|src): no such file/]
+  /lstat \S+\/(?:etc|src): no such file/,
+]
 
 type Result = { readonly facts: ImageFacts } | { readonly error: string }
 export type Verdict = 'same image' | 'both refuse' | 'only BuildKit refuses'
