@@ -5015,36 +5015,6 @@ components:
       required:
         - State
         - Message
-    StackRunRequest:
-      type: object
-      properties:
-        Service:
-          type: string
-          description: With or without the stack's prefix.
-        Cmd:
-          type: array
-          items:
-            type: string
-        Entrypoint:
-          description: "`[\"\"]` turns the image's entrypoint off."
-          type: array
-          items:
-            type: string
-        Env:
-          description: Further variables, as `NAME=value`.
-          type: array
-          items:
-            type: string
-        User:
-          type: string
-        WorkingDir:
-          type: string
-        Tty:
-          type: boolean
-      required:
-        - Service
-      additionalProperties: false
-      description: A field that is missing or empty keeps the value of the service.
     SentRelease:
       type: object
       properties:
@@ -5390,6 +5360,36 @@ components:
           type: boolean
       additionalProperties: false
       description: A field that is absent keeps its value. An empty text removes it.
+    StackRunRequest:
+      type: object
+      properties:
+        Service:
+          type: string
+          description: With or without the stack's prefix.
+        Cmd:
+          type: array
+          items:
+            type: string
+        Entrypoint:
+          description: "`[\"\"]` turns the image's entrypoint off."
+          type: array
+          items:
+            type: string
+        Env:
+          description: Further variables, as `NAME=value`.
+          type: array
+          items:
+            type: string
+        User:
+          type: string
+        WorkingDir:
+          type: string
+        Tty:
+          type: boolean
+      required:
+        - Service
+      additionalProperties: false
+      description: A field that is missing or empty keeps the value of the service.
     StackSpecs:
       type: object
       properties:

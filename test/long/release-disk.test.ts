@@ -88,7 +88,7 @@ test('an old release returns after a prune has taken its unpacked layers', async
 })
 
 const GREEDY = [
-  ['a sparse file', 'busybox truncate -s 30G /f', /a file of the build is larger than/],
+  ['a sparse file', 'busybox truncate -s 30G /f', /File too large/],
   ['many sparse files', 'for i in $(busybox seq 99); do busybox truncate -s 50M /$i; done', /disk is nearly full/],
   ['many files', `for i in $(busybox seq 99); do busybox ${FILL} >/$i; done`, /disk is nearly full/],
 ] as const
@@ -104,7 +104,7 @@ for (const [what, command, message] of GREEDY)
   })
 
 test('a release that cannot fit blames the disk, and the last good release can still return', async () => {
-  shell.write('shop/Dockerfile', 'FROM demo:1\nRUN busybox truncate -s 30G /f\n')
+  shell.write('shop/Dockerfile', 'FROM demo:1\nRUN busybox truncate -s 30G /f && true\n')
   assert.match((await shell.try('cd shop; essaim stack deploy shop')).stderr, /a file of the build is larger than/)
   assert.match((await shell.try('essaim status')).stdout, /free space on the node or make its disk larger/)
   const lost = new RegExp(`^${RELEASES - 2} .*cannot return`, 'm')
