@@ -25,7 +25,6 @@ interface MeteredTask {
   readonly serviceId: string
   readonly taskId: string
   readonly address: string
-  readonly joinedAtMs: number
   /** Set when the task gets no further requests. */
   leftAtMs: number | undefined
   waiting: number
@@ -58,7 +57,6 @@ export class TaskMeter {
           serviceId,
           taskId,
           address,
-          joinedAtMs: nowMs,
           leftAtMs: undefined,
           waiting: 0,
           abandonedSinceAnswer: 0,
@@ -99,11 +97,9 @@ export class TaskMeter {
       if (waitedMs > FAST_MS) tally.held += weight
       return
     }
-    const wasHeld = nowMs - durationMs < task.joinedAtMs && durationMs > latencyMs
     tally.requests += 1
     if (status >= 500) tally.errors += 1
-    // The requests of a gap reach the new task all at once, so their speed says nothing about it.
-    else if (isAnswered) tally[wasHeld ? 'medium' : toSpeed(waitedMs)] += weight
+    else if (isAnswered) tally[toSpeed(waitedMs)] += weight
     else if (waitedMs > FAST_MS) {
       tally.abandoned += weight
       task.abandonedSinceAnswer += weight

@@ -12,7 +12,7 @@ import type { TaskCensus } from './observe.ts'
 import { isInOutage, listLostDependencies } from './outages.ts'
 import type { Run } from './run.ts'
 import { type TaskReport, type LastingSymptom, TrafficMemory } from './traffic-memory.ts'
-import { listSymptoms, sumWaits } from './waits.ts'
+import { allowForGap, listSymptoms, sumWaits } from './waits.ts'
 
 /** A shorter wait for evidence is not worth a note. */
 const NOTABLE_WAIT_MS = 3_000
@@ -40,7 +40,9 @@ export function judgeTraffic(run: Run, step: ReleaseStep, census: TaskCensus): R
     return undefined
   }
 
-  memory.setSymptoms(listSymptoms(waitsOf(traffic.ofOldTasks), waitsOf(traffic.judged)), run.nowMs)
+  const symptoms = listSymptoms(waitsOf(traffic.ofOldTasks), waitsOf(traffic.judged))
+  const hasGap = traffic.newTasks.some(({ exclusive }) => exclusive)
+  memory.setSymptoms(hasGap ? symptoms.map(allowForGap) : symptoms, run.nowMs)
   const overdue = memory.symptoms.filter((symptom) => isOverdue(run, symptom))
   const failure = compareErrors(traffic) ?? overdue.find((symptom) => symptom.failure)?.failure
   if (failure === undefined || hasLostDependency(run, step)) return undefined

@@ -56,6 +56,16 @@ export function listSymptoms(old: RequestWaits, fresh: RequestWaits): readonly S
   return [...checkSilence(old, fresh), ...checkUnanswered(old, fresh), ...checkSpeed(old, fresh)]
 }
 
+/**
+ * Gives more time to a service whose old task has to stop first. Servers such as gunicorn open their port before they load
+ * the application. That only continues the gap, and going back would cause a second one.
+ */
+export function allowForGap(symptom: Symptom): Symptom {
+  if (symptom.name === 'hanging') return { ...symptom, limitMs: BACKLOG_LIMIT_MS }
+  // All requests of the gap were slow then. The fast ones need as long to outnumber them.
+  return symptom.name === 'slow' ? { ...symptom, limitMs: UNCLEAR_LIMIT_MS } : symptom
+}
+
 function toUnanswered(old: RequestWaits, fresh: RequestWaits, waiting: number): TrafficFailure {
   return {
     code: 'no-answers',

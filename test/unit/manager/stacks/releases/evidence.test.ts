@@ -139,6 +139,14 @@ test('a version that warms up for a moment is complete', () =>
     release({ ...site, timeoutMs: 15_000 }, FAST, ({ taskAgeMs }) => Math.max(30, startMs - taskAgeMs)),
   ))
 
+test('a version with uploads may load behind its open port, but may not hang or stay slow', async () => {
+  const site = { ...STEADY, order: UpdateOrder.STOP_FIRST }
+  const releaseWithUploads = (program: Program) => release(site, FAST, program, { folder: '/srv/uploads' })
+  assert.equal(await releaseWithUploads(({ taskAgeMs }) => Math.max(30, 20_000 - taskAgeMs)), 'complete')
+  assert.equal(await releaseWithUploads(() => Infinity), 'no-answers')
+  assert.match(await releaseWithUploads(() => 3_000), /slow-answers|no-answers/)
+})
+
 test('without any request, health decides', async () => {
   assert.equal(await release({ ...STEADY, pagesPerSecond: 0 }, FAST, () => Infinity), 'complete')
 })
