@@ -4052,6 +4052,7 @@ components:
             - deploy
             - rollback
             - services
+            - variables
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
         State:
           $ref: "#/components/schemas/ReleaseState"
@@ -4491,6 +4492,7 @@ components:
             - deploy
             - rollback
             - services
+            - variables
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
         RollbackTo:
           description: For a rollback, the release whose content it has.
@@ -4500,6 +4502,11 @@ components:
           type: string
           description: Empty for the local socket.
         Commit:
+          type: string
+        CommitSubject:
+          type: string
+        CommitAuthor:
+          description: As git has it. Nobody has verified it.
           type: string
         CreatedAt:
           type: string
@@ -4700,6 +4707,8 @@ components:
           type: object
           additionalProperties:
             type: boolean
+        VariableUsage:
+          $ref: "#/components/schemas/VariableUsage"
       required:
         - Sources
         - Specs
@@ -4809,6 +4818,25 @@ components:
         - Warnings
         - Questions
       description: "What a release would do. A release that would be refused has no plan: the route answers with the refusal."
+    ReleaseProject:
+      type: object
+      properties:
+        Folder:
+          type: string
+          description: The name of the folder.
+        Marks:
+          type: array
+          items:
+            type: string
+          description: Words that are typical of the project, such as the names of its services and files.
+        LacksCommit:
+          type: boolean
+          description: Whether the checkout lacks the `Commit` of `GET /stacks/{name}`.
+      required:
+        - Folder
+        - Marks
+        - LacksCommit
+      description: What the client knows about its folder. With it, the cluster notices the wrong project, or an old checkout.
     ReleaseQuestion:
       type: object
       properties:
@@ -4907,6 +4935,76 @@ components:
         - Kind
         - Name
         - State
+    ReleaseVariables:
+      type: object
+      properties:
+        Sources:
+          $ref: "#/components/schemas/VariableSources"
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ServiceTemplates"
+        Payloads:
+          type: array
+          items:
+            type: object
+            properties:
+              Kind:
+                type: string
+                enum:
+                  - secret
+                  - config
+              Name:
+                type: string
+              Content:
+                $ref: "#/components/schemas/VariableLine"
+            required:
+              - Kind
+              - Name
+              - Content
+          description: The secrets and configs whose content has variables.
+        Fixed:
+          type: array
+          items:
+            type: object
+            properties:
+              Name:
+                type: string
+              Place:
+                type: string
+              IsStored:
+                type: boolean
+              Value:
+                type: string
+            required:
+              - Name
+              - Place
+              - IsStored
+          description: The uses that only a deployment can change, such as in a build. The cluster keeps only a hash of `Value`.
+        Local:
+          type: object
+          additionalProperties:
+            type: string
+          description: The used lines of local files, by `FILE:NAME`. The cluster keeps only hashes.
+        Filled:
+          type: array
+          items:
+            type: string
+          description: The mentioned names that have a value which is not empty.
+        Empty:
+          type: array
+          items:
+            type: string
+          description: The names that are used without a default and become empty, although the stack does not say so.
+      required:
+        - Sources
+        - Services
+        - Payloads
+        - Fixed
+        - Local
+        - Filled
+        - Empty
+      description: How a release was made from variables. No route returns it. See docs/design/variables.md.
     ResourceAmounts:
       type: object
       properties:
@@ -5055,6 +5153,15 @@ components:
         Commit:
           description: The commit of the project, with `-dirty` if files differ from it.
           type: string
+        CommitSubject:
+          type: string
+        CommitAuthor:
+          type: string
+        Project:
+          $ref: "#/components/schemas/ReleaseProject"
+        Variables:
+          description: Without it, a rollback to this release brings its values back, and `ApplyVariables` is refused.
+          $ref: "#/components/schemas/ReleaseVariables"
         Prune:
           description: Whether to remove the stack's objects that the request does not have. Volumes are never removed.
           type: boolean
@@ -5099,7 +5206,14 @@ components:
           description: "Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the
             last deployment."
           type: boolean
-      description: Has either `Services`, with the rest of the stack, or `RollbackTo`.
+        OldVariables:
+          description: Whether the services get the values that the variables had in that release. By default, they get the
+            current ones.
+          type: boolean
+        ApplyVariables:
+          type: boolean
+          const: true
+      description: Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`.
     Series:
       type: object
       properties:
@@ -5139,6 +5253,63 @@ components:
         - ID
         - Name
         - Values
+    ServiceTemplates:
+      type: object
+      properties:
+        Name:
+          type: string
+        EnvFiles:
+          type: array
+          items:
+            type: string
+        Environment:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableLine"
+        Literals:
+          type: array
+          items:
+            type: string
+          description: The names in `environment` whose values are fixed. No env file replaces them.
+        Commands:
+          type: array
+          items:
+            type: object
+            properties:
+              Field:
+                type: string
+                enum:
+                  - Command
+                  - Args
+                  - Test
+              Words:
+                type: array
+                items:
+                  type: string
+              IsLine:
+                type: boolean
+            required:
+              - Field
+              - Words
+              - IsLine
+        Labels:
+          type: object
+          additionalProperties:
+            type: string
+        ContainerLabels:
+          type: object
+          additionalProperties:
+            type: string
+      required:
+        - Name
+        - EnvFiles
+        - Environment
+        - Literals
+        - Commands
+        - Labels
+        - ContainerLabels
+      description: The parts of a service that have variables, as they were written. A command is a list of words, or a line
+        to split.
     ServiceUsage:
       type: object
       properties:
@@ -5431,6 +5602,12 @@ components:
           type: array
           items:
             type: string
+        VariableUsage:
+          description: That of the release that runs, if it has recorded one.
+          $ref: "#/components/schemas/VariableUsage"
+        Commit:
+          description: That of the newest complete release that has one.
+          type: string
       required:
         - Specs
         - EarlierSpecs
@@ -5444,6 +5621,7 @@ components:
           type: object
           additionalProperties:
             type: string
+          description: "By their keys: `NAME`, or `FILE:NAME` for a variable that only this env file gets."
         Unconfirmed:
           description: The names that a deployer has set or removed, and no admin since. Missing if there are none.
           type: array
@@ -5991,6 +6169,87 @@ components:
             WorkersOnly:
               description: Keeps the tasks off the managers.
               type: boolean
+    VariableFile:
+      type: object
+      properties:
+        Name:
+          type: string
+          description: The path from the project's folder.
+        State:
+          type: string
+          enum:
+            - tracked
+            - local
+            - missing
+          description: A `local` file is not in git, so each colleague may have another one.
+        Lines:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableLine"
+          description: Only those that the release uses.
+      required:
+        - Name
+        - State
+        - Lines
+    VariableLine:
+      type: object
+      properties:
+        Name:
+          type: string
+        Template:
+          description: Its value before `${NAME}` is replaced. Without one, it has the value of the variable of its name.
+          type: string
+      required:
+        - Name
+      description: An entry of an env file, or of `environment`.
+    VariableSources:
+      type: object
+      properties:
+        Usage:
+          $ref: "#/components/schemas/VariableUsage"
+        Stack:
+          type: object
+          additionalProperties:
+            type: string
+        Shell:
+          type: object
+          additionalProperties:
+            type: string
+        Defaults:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableFile"
+          description: "The files for `${NAME}`: `.env`, and those of `include`. The first one that has a name counts."
+        EnvFiles:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableFile"
+      required:
+        - Usage
+        - Stack
+        - Shell
+        - Defaults
+        - EnvFiles
+      description: The places from which the templates of a release get their values.
+    VariableUsage:
+      type: object
+      properties:
+        Mentioned:
+          type: array
+          items:
+            type: string
+          description: The names that the project refers to, as in `${NAME}`.
+        EnvFiles:
+          type: object
+          additionalProperties:
+            type: array
+            items:
+              type: string
+          description: "For each env file of a service: the names in it that the stack's variables replace."
+      required:
+        - Mentioned
+        - EnvFiles
+      description: Says which of a stack's variables a project takes. It has no values.
     VolumeForecast:
       type: object
       properties:

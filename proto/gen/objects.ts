@@ -124,6 +124,8 @@ export const ReleaseOrigin = {
   ROLLBACK: 1,
   /** SERVICES - Changes of single services. The leader only records and watches them. */
   SERVICES: 2,
+  /** VARIABLES - What ran before, with the stack's current variables. */
+  VARIABLES: 3,
 } as const;
 
 export type ReleaseOrigin = typeof ReleaseOrigin[keyof typeof ReleaseOrigin];
@@ -132,6 +134,7 @@ export namespace ReleaseOrigin {
   export type DEPLOY = typeof ReleaseOrigin.DEPLOY;
   export type ROLLBACK = typeof ReleaseOrigin.ROLLBACK;
   export type SERVICES = typeof ReleaseOrigin.SERVICES;
+  export type VARIABLES = typeof ReleaseOrigin.VARIABLES;
 }
 
 export const StepKind = {
@@ -942,6 +945,8 @@ export interface Release {
   /** Set if the user is a deployer. Each change is judged by the rights that it has at that moment. */
   readonly deployerId: string;
   readonly commit: string;
+  readonly commitSubject?: string | undefined;
+  readonly commitAuthor?: string | undefined;
   readonly state: ReleaseState;
   /** The time limit of the current state, by the store's clock. */
   readonly deadlineMs: number;
@@ -1048,6 +1053,12 @@ export interface ReleaseContent {
   readonly obsolete: readonly ReleaseContent_Reference[];
   /** `ReleaseContent.Inputs` of src/shared/api-types/releases.ts; "" if there are none. */
   readonly inputsJson: string;
+  /** `VariableRecord` of src/manager/stacks/releases/variables/record.ts. */
+  readonly variablesJson?:
+    | string
+    | undefined;
+  /** `ReleaseProject` of src/shared/api-types/releases.ts. */
+  readonly projectJson?: string | undefined;
 }
 
 export interface ReleaseContent_NetworksEntry {
@@ -1335,6 +1346,8 @@ export interface GitBranch {
   readonly confirmed: readonly string[];
   /** It was pushed while the cluster followed the repository. So it may take the place of an unused preview. */
   readonly pushed: boolean;
+  /** The commit was refused for a reason that may pass, so it is tried again. */
+  readonly isRetried?: boolean | undefined;
 }
 
 export interface ContainerStatus {
@@ -7688,6 +7701,8 @@ function createBaseRelease(): Release {
     user: "",
     deployerId: "",
     commit: "",
+    commitSubject: undefined,
+    commitAuthor: undefined,
     state: 0,
     deadlineMs: 0,
     createdAtMs: 0,
@@ -7734,6 +7749,12 @@ export const Release = {
     }
     if (message.commit !== "") {
       writer.uint32(74).string(message.commit);
+    }
+    if (message.commitSubject !== undefined) {
+      writer.uint32(882).string(message.commitSubject);
+    }
+    if (message.commitAuthor !== undefined) {
+      writer.uint32(890).string(message.commitAuthor);
     }
     if (message.state !== 0) {
       writer.uint32(80).int32(message.state);
@@ -7852,6 +7873,20 @@ export const Release = {
           }
 
           message.commit = reader.string();
+          continue;
+        case 110:
+          if (tag !== 882) {
+            break;
+          }
+
+          message.commitSubject = reader.string();
+          continue;
+        case 111:
+          if (tag !== 890) {
+            break;
+          }
+
+          message.commitAuthor = reader.string();
           continue;
         case 10:
           if (tag !== 80) {
@@ -7981,6 +8016,8 @@ export const Release = {
     message.user = object.user ?? "";
     message.deployerId = object.deployerId ?? "";
     message.commit = object.commit ?? "";
+    message.commitSubject = object.commitSubject ?? undefined;
+    message.commitAuthor = object.commitAuthor ?? undefined;
     message.state = object.state ?? 0;
     message.deadlineMs = object.deadlineMs ?? 0;
     message.createdAtMs = object.createdAtMs ?? 0;
@@ -8457,6 +8494,8 @@ function createBaseReleaseContent(): ReleaseContent {
     created: [],
     obsolete: [],
     inputsJson: "",
+    variablesJson: undefined,
+    projectJson: undefined,
   };
 }
 
@@ -8488,6 +8527,12 @@ export const ReleaseContent = {
     }
     if (message.inputsJson !== "") {
       writer.uint32(162).string(message.inputsJson);
+    }
+    if (message.variablesJson !== undefined) {
+      writer.uint32(882).string(message.variablesJson);
+    }
+    if (message.projectJson !== undefined) {
+      writer.uint32(890).string(message.projectJson);
     }
     return writer;
   },
@@ -8565,6 +8610,20 @@ export const ReleaseContent = {
 
           message.inputsJson = reader.string();
           continue;
+        case 110:
+          if (tag !== 882) {
+            break;
+          }
+
+          message.variablesJson = reader.string();
+          continue;
+        case 111:
+          if (tag !== 890) {
+            break;
+          }
+
+          message.projectJson = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8596,6 +8655,8 @@ export const ReleaseContent = {
     message.created = object.created?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
     message.obsolete = object.obsolete?.map((e) => ReleaseContent_Reference.fromPartial(e)) || [];
     message.inputsJson = object.inputsJson ?? "";
+    message.variablesJson = object.variablesJson ?? undefined;
+    message.projectJson = object.projectJson ?? undefined;
     return message;
   },
 };
@@ -10780,6 +10841,7 @@ function createBaseGitBranch(): GitBranch {
     reported: "",
     confirmed: [],
     pushed: false,
+    isRetried: undefined,
   };
 }
 
@@ -10835,6 +10897,9 @@ export const GitBranch = {
     }
     if (message.pushed !== false) {
       writer.uint32(136).bool(message.pushed);
+    }
+    if (message.isRetried !== undefined) {
+      writer.uint32(880).bool(message.isRetried);
     }
     return writer;
   },
@@ -10965,6 +11030,13 @@ export const GitBranch = {
 
           message.pushed = reader.bool();
           continue;
+        case 110:
+          if (tag !== 880) {
+            break;
+          }
+
+          message.isRetried = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -10996,6 +11068,7 @@ export const GitBranch = {
     message.reported = object.reported ?? "";
     message.confirmed = object.confirmed?.map((e) => e) || [];
     message.pushed = object.pushed ?? false;
+    message.isRetried = object.isRetried ?? undefined;
     return message;
   },
 };

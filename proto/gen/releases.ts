@@ -25,6 +25,7 @@ export interface ReleaseRequest {
   readonly target?:
     | { readonly $case: "wanted"; readonly value: WantedStack }
     | { readonly $case: "rollback"; readonly value: RollbackTarget }
+    | { readonly $case: "variables"; readonly value: boolean }
     | undefined;
   /** "" for the local socket. */
   readonly user: string;
@@ -77,7 +78,14 @@ export interface WantedStack {
   readonly keptConfigs: readonly string[];
   /** See `VariablesVersion` and `InputsFrom` of the Engine API's request. */
   readonly variablesVersion?: number | undefined;
-  readonly inputsFrom?: number | undefined;
+  readonly inputsFrom?:
+    | number
+    | undefined;
+  /** `Variables` and `Project` of that request. */
+  readonly variablesJson?: string | undefined;
+  readonly projectJson?: string | undefined;
+  readonly commitSubject?: string | undefined;
+  readonly commitAuthor?: string | undefined;
 }
 
 export interface RollbackTarget {
@@ -87,6 +95,8 @@ export interface RollbackTarget {
   readonly olderDatabases: boolean;
   /** The volumes return to their restore points too. */
   readonly data: boolean;
+  /** The services get the values that the variables had in that release. */
+  readonly oldVariables?: boolean | undefined;
 }
 
 export interface ReleaseSelector {
@@ -128,6 +138,9 @@ export const ReleaseRequest = {
         break;
       case "rollback":
         RollbackTarget.encode(message.target.value, writer.uint32(26).fork()).ldelim();
+        break;
+      case "variables":
+        writer.uint32(880).bool(message.target.value);
         break;
     }
     if (message.user !== "") {
@@ -181,6 +194,13 @@ export const ReleaseRequest = {
           }
 
           message.target = { $case: "rollback", value: RollbackTarget.decode(reader, reader.uint32()) };
+          continue;
+        case 110:
+          if (tag !== 880) {
+            break;
+          }
+
+          message.target = { $case: "variables", value: reader.bool() };
           continue;
         case 4:
           if (tag !== 34) {
@@ -251,6 +271,9 @@ export const ReleaseRequest = {
     }
     if (object.target?.$case === "rollback" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "rollback", value: RollbackTarget.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "variables" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "variables", value: object.target.value };
     }
     message.user = object.user ?? "";
     message.confirmed = object.confirmed?.map((e) => e) || [];
@@ -407,6 +430,10 @@ function createBaseWantedStack(): WantedStack {
     keptConfigs: [],
     variablesVersion: undefined,
     inputsFrom: undefined,
+    variablesJson: undefined,
+    projectJson: undefined,
+    commitSubject: undefined,
+    commitAuthor: undefined,
   };
 }
 
@@ -462,6 +489,18 @@ export const WantedStack = {
     }
     if (message.inputsFrom !== undefined) {
       writer.uint32(728).int64(message.inputsFrom);
+    }
+    if (message.variablesJson !== undefined) {
+      writer.uint32(882).string(message.variablesJson);
+    }
+    if (message.projectJson !== undefined) {
+      writer.uint32(890).string(message.projectJson);
+    }
+    if (message.commitSubject !== undefined) {
+      writer.uint32(898).string(message.commitSubject);
+    }
+    if (message.commitAuthor !== undefined) {
+      writer.uint32(906).string(message.commitAuthor);
     }
     return writer;
   },
@@ -592,6 +631,34 @@ export const WantedStack = {
 
           message.inputsFrom = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 110:
+          if (tag !== 882) {
+            break;
+          }
+
+          message.variablesJson = reader.string();
+          continue;
+        case 111:
+          if (tag !== 890) {
+            break;
+          }
+
+          message.projectJson = reader.string();
+          continue;
+        case 112:
+          if (tag !== 898) {
+            break;
+          }
+
+          message.commitSubject = reader.string();
+          continue;
+        case 113:
+          if (tag !== 906) {
+            break;
+          }
+
+          message.commitAuthor = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -623,12 +690,16 @@ export const WantedStack = {
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];
     message.variablesVersion = object.variablesVersion ?? undefined;
     message.inputsFrom = object.inputsFrom ?? undefined;
+    message.variablesJson = object.variablesJson ?? undefined;
+    message.projectJson = object.projectJson ?? undefined;
+    message.commitSubject = object.commitSubject ?? undefined;
+    message.commitAuthor = object.commitAuthor ?? undefined;
     return message;
   },
 };
 
 function createBaseRollbackTarget(): RollbackTarget {
-  return { number: 0, olderDatabases: false, data: false };
+  return { number: 0, olderDatabases: false, data: false, oldVariables: undefined };
 }
 
 export const RollbackTarget = {
@@ -641,6 +712,9 @@ export const RollbackTarget = {
     }
     if (message.data !== false) {
       writer.uint32(24).bool(message.data);
+    }
+    if (message.oldVariables !== undefined) {
+      writer.uint32(880).bool(message.oldVariables);
     }
     return writer;
   },
@@ -673,6 +747,13 @@ export const RollbackTarget = {
 
           message.data = reader.bool();
           continue;
+        case 110:
+          if (tag !== 880) {
+            break;
+          }
+
+          message.oldVariables = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -690,6 +771,7 @@ export const RollbackTarget = {
     message.number = object.number ?? 0;
     message.olderDatabases = object.olderDatabases ?? false;
     message.data = object.data ?? false;
+    message.oldVariables = object.oldVariables ?? undefined;
     return message;
   },
 };

@@ -117,7 +117,8 @@ testRoutes('releases', async () => {
     essaim stack deploy --detach=false -c compose.yaml shop
     essaim stack env set shop WORD=two
     essaim stack deploy --detach=false -c compose.yaml shop
-    essaim stack rollback --dry-run shop
+    essaim stack rollback --dry-run --old-variables shop
+    essaim stack env apply --dry-run shop
     essaim stack history shop
     essaim service history shop_web
     essaim stack ls`)

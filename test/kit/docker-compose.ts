@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { currentFolder } from '../../src/cli/stack/folder.ts'
+import { SentRelease } from '../../src/shared/api-types/routes/releases.ts'
 import { loadComposeFiles } from '../../src/shared/compose/load.ts'
-import { toRelease } from '../../src/shared/compose/release.ts'
+import { formatLongForm } from '../../src/shared/compose/long-form.ts'
+import { toRelease, withContexts } from '../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../src/shared/compose/running.ts'
 import { isRecord } from '../../src/shared/compose/schema.ts'
 
@@ -20,7 +22,7 @@ export interface Project {
 
 /**
  * Compose prints a project as one file without variables, short forms and references. That file must give the same
- * release as the project.
+ * release as the project, and so must the output of `essaim stack config`. The cluster's route must accept that release.
  *
  * @returns false if Compose refuses the project
  */
@@ -33,16 +35,17 @@ export function assertSameAsCompose({ folder, files, variables }: Project): bool
     encoding: 'utf8',
   })
   if (status !== 0) return false
-  const convert = (names: readonly string[], environment: Project['variables']): unknown => {
-    const file = loadComposeFiles(names, {
-      folder: { ...currentFolder(), workingDir: folder },
-      environment,
-      stdin: stdout,
-    })
-    const { request } = toRelease(file, { stack, running: NOTHING_RUNS })
-    return JSON.parse(JSON.stringify({ ...request, Sources: [] }), withoutFormalities)
+  const load = (names: readonly string[], stdin = '') =>
+    loadComposeFiles(names, { folder: { ...currentFolder(), workingDir: folder }, environment: variables, stdin })
+  const convert = (names: readonly string[], stdin = ''): unknown => {
+    const { request } = toRelease(load(names, stdin), { stack, running: NOTHING_RUNS })
+    // The comparison ignores empty values, which the route may refuse.
+    SentRelease.parse(withContexts(request, () => `sha256:${'0'.repeat(64)}`))
+    return JSON.parse(JSON.stringify({ ...request, Sources: [], Variables: undefined }), withoutFormalities)
   }
-  assert.deepEqual(convert(files, variables), convert(['-'], variables))
+  const expected = convert(['-'], stdout)
+  assert.deepEqual(convert(files), expected)
+  assert.deepEqual(convert(['-'], formatLongForm(load(files))), expected)
   return true
 }
 

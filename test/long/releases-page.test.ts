@@ -38,6 +38,8 @@ test('the guide to releases works for a deployer', async () => {
   assert.match(await run(diff), /~ service shop_web .*\n +~ image: build \w{12} -> \(a new build\)/)
   await run(deploy)
 
+  assert.match(await run(commands('Change a variable').join('\n')), /no service uses .*STRIPE_KEY[^]*Nothing to change/)
+
   const [preview, back, toSecond] = commands('Go back')
   assert.match(await run(preview), /~ service shop_web/)
   assert.match(await run(back), /Release 3 of shop: back to release 1/)

@@ -46,6 +46,10 @@ export function wantedStackFromJson(stack: string, sent: Json.SentRelease, versi
     builds,
     variablesVersion: sent.VariablesVersion,
     inputsFrom: sent.InputsFrom,
+    variablesJson: sent.Variables && JSON.stringify(sent.Variables),
+    projectJson: sent.Project && JSON.stringify(sent.Project),
+    commitSubject: toShortLine(sent.CommitSubject),
+    commitAuthor: toShortLine(sent.CommitAuthor),
     inputsJson: builds.length === 0 ? '' : JSON.stringify(inputs),
     secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
     configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),
@@ -57,6 +61,9 @@ export function wantedStackFromJson(stack: string, sent: Json.SentRelease, versi
     sources: Sources.map(({ Name, Text }) => ({ name: Name, text: Text })),
   }
 }
+
+const toShortLine = (text: string | undefined): string | undefined =>
+  text?.slice(0, MAX_COMMIT_LENGTH).replaceAll(/\p{C}/gu, ' ')
 
 /** Each step of `pre_start` repeats the paths of its service, so a small request could fill the memory. */
 function requireFewServices(services: readonly Json.ReleaseService[]): void {

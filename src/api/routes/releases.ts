@@ -79,15 +79,20 @@ export async function readSpecs(
     control.listReleases(selector, signal),
     featureLevel(signal),
   ])
+  const kept = JSON.parse(releases.json) as readonly Release[]
   const contents = await Promise.all(
-    (JSON.parse(releases.json) as readonly Release[]).map(({ Number: number }) =>
-      control.getReleaseContent({ ...selector, number }, signal).then(({ json }) => JSON.parse(json) as ReleaseContent),
+    kept.map(({ Number: number }) =>
+      readReply<ReleaseContent>(control.getReleaseContent({ ...selector, number }, signal)),
     ),
   )
+  const { VariableUsage } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
+  const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
   return {
     Specs: services.flatMap(({ spec }) => (spec ? { ...serviceSpecToJson(spec) } : [])),
     EarlierSpecs: contents.flatMap(({ Specs }) => Specs),
     ...(level >= BUILD_CONTEXTS_LEVEL && { WholeContexts: listWholeContexts(contents) }),
+    ...(VariableUsage && { VariableUsage }),
+    ...(Commit !== undefined && { Commit }),
     Volumes: [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))],
     Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
   }
@@ -135,10 +140,20 @@ export async function toReleaseRequest(
     planDigest: sent.PlanDigest ?? '',
     timeoutMs: sent.TimeoutMs ?? 0,
   }
+  if (sent.ApplyVariables === true) {
+    if (sent.Services !== undefined || sent.RollbackTo !== undefined)
+      throw badRelease('ApplyVariables', 'cannot be combined with Services or RollbackTo')
+    return { ...options, emptyData: [], target: { $case: 'variables', value: true }, warnings: [] }
+  }
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
   if (sent.RollbackTo !== undefined) {
-    const value = { number: sent.RollbackTo, olderDatabases: sent.OlderDatabases === true, data: sent.Data === true }
+    const value = {
+      number: sent.RollbackTo,
+      olderDatabases: sent.OlderDatabases === true,
+      data: sent.Data === true,
+      oldVariables: sent.OldVariables,
+    }
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
     return { ...options, emptyData, target: { $case: 'rollback', value }, warnings: [] }
   }

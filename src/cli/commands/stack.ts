@@ -3,8 +3,9 @@ import { text as readText } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describeUnfinishedStack } from '../../shared/api-types/release-texts.ts'
 import { isUnfinished, type NewestRelease } from '../../shared/api-types/releases.ts'
-import { EssaimError, messageOf, notFound } from '../../shared/base/errors.ts'
+import { EssaimError, failedPrecondition, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
+import { confirmed } from '../confirm.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { stackEnvCommands } from '../stack/env.ts'
@@ -122,15 +123,30 @@ const rm: CommandSpec = {
   aliases: ['remove', 'down'],
   arguments: '<stack...>',
   help: 'Remove one or more stacks',
-  options: [{ flags: '-d, --detach [bool]', bool: true, default: true, help: 'Do not wait for stack removal' }],
+  options: [
+    { flags: '-d, --detach [bool]', bool: true, default: true, help: 'Do not wait for stack removal' },
+    { flags: '-y, --yes', help: 'Do not ask at a terminal (Essaim only)' },
+  ],
   async run(cli, namespaces, options) {
+    for (const namespace of namespaces) checkName(namespace)
+    if (cli.stdin.isTTY && options['yes'] !== true) await confirmRemoval(cli, namespaces)
     let status = 0
     for (const namespace of namespaces) {
-      checkName(namespace)
       if (!(await removeStack(cli, namespace, options['detach'] !== false))) status = 1
     }
     return status
   },
+}
+
+/** @throws failed-precondition `unconfirmed` */
+async function confirmRemoval(cli: Cli, namespaces: readonly string[]): Promise<void> {
+  const lists = namespaces.map((namespace) =>
+    cli.client().call('GET /services', { query: { filters: ofStack(namespace) } }),
+  )
+  const names = (await Promise.all(lists)).flat().map(({ Spec }) => Spec.Name)
+  if (names.length === 0) return
+  const question = `Remove ${names.sort().join(', ')}, with their secrets and configs? Volumes stay, except those of previews.`
+  if (!(await confirmed(cli, question))) throw failedPrecondition('unconfirmed', 'Nothing was removed')
 }
 
 async function removeStack(cli: Cli, namespace: string, detach: boolean): Promise<boolean> {
@@ -204,10 +220,7 @@ const config: CommandSpec = {
   help: 'Outputs the final config file, after doing merges and interpolations',
   options: [COMPOSE_FILE, { flags: '--skip-interpolation', help: 'Skip interpolation and output only merged config' }],
   async run(cli, _args, options) {
-    const [{ stringify }, { longForm }] = await Promise.all([
-      import('yaml'),
-      import('../../shared/compose/long-form.ts'),
-    ])
+    const { formatLongForm, formatYaml } = await import('../../shared/compose/long-form.ts')
     const files = (options['composeFile'] as string[] | undefined) ?? []
     const loaded = loadComposeFiles(
       files.map((path) => toComposePath(path)),
@@ -218,11 +231,7 @@ const config: CommandSpec = {
         skipInterpolation: options['skipInterpolation'] === true,
       },
     )
-    cli.stdout.write(
-      stringify(options['skipInterpolation'] === true ? loaded.tree : longForm(loaded), {
-        version: '1.1',
-      }),
-    )
+    cli.stdout.write(options['skipInterpolation'] === true ? formatYaml(loaded.tree) : formatLongForm(loaded))
     return 0
   },
 }

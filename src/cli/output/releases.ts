@@ -1,5 +1,5 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
-import { describeStep, formatUser, summarizeChanges } from '../../shared/api-types/release-texts.ts'
+import { describeStep, formatSubject, formatUser, summarizeChanges } from '../../shared/api-types/release-texts.ts'
 import type { Release, ReleaseChange, ReleaseFieldChange, ReleaseStep } from '../../shared/api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
@@ -30,12 +30,16 @@ export function formatStep(step: ReleaseStep, all: readonly ReleaseStep[]): stri
 }
 
 export const HISTORY_COLUMNS = '{{.Number}}\t{{.Created}}\t{{.User}}\t{{.Commit}}\t{{.Changes}}\t{{.Result}}'
+/** For a stack whose releases know their commits. */
+export const SUBJECT_COLUMNS = '\t{{.Author}}\t{{.Subject}}'
 
 export const HISTORY_FIELDS: Fields<Release> = {
   Number: ['NUMBER', ({ Number }) => String(Number)],
   Created: ['CREATED', ({ CreatedAt }) => formatLocalTime(CreatedAt)],
   User: ['USER', formatUser],
   Commit: ['COMMIT', ({ Commit = '' }) => Commit.replace(/^([\da-f]{8})[\da-f]+/, '$1')],
+  Author: ['AUTHOR', ({ CommitAuthor = '' }) => toPlainText(CommitAuthor)],
+  Subject: ['SUBJECT', ({ CommitSubject = '' }) => toPlainText(CommitSubject)],
   Changes: ['CHANGES', summarizeChanges],
   Result: ['RESULT', ({ State, LostImages }) => (LostImages ? `${State}, cannot return` : State)],
   Error: ['ERROR', ({ Error = '' }) => Error],
@@ -47,7 +51,7 @@ export function formatRelease(release: Release): string {
   const head = [
     `Release ${Number} of ${Stack}: ${State}`,
     `Created:  ${formatLocalTime(CreatedAt)}${User && ` by ${User}`}`,
-    ...(Commit === undefined ? [] : [`Commit:   ${Commit}`]),
+    ...(Commit === undefined ? [] : [`Commit:   ${Commit} ${formatSubject(release)}`.trimEnd()]),
     ...(RollbackTo === undefined ? [] : [`Rollback: to release ${RollbackTo}`]),
     ...(Error === undefined ? [] : [`Error:    ${Error}`]),
     ...(release.LostImages ?? []).map((image) => `Lost:     no node and no backup has ${image}`),

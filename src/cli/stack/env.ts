@@ -1,45 +1,70 @@
 /** The commands `essaim stack env …`, for the variables that the cluster keeps with a stack. */
+import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
-import { PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
-import { EssaimError, failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { describeUnused, findKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
+import { PREVIEW_HOST, PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { parseEnvFile } from '../../shared/compose/env-file.ts'
 import { readText } from '../../shared/compose/files.ts'
 import { valueOf } from '../../shared/compose/interpolate.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
+import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
-import { stackParams } from './options.ts'
+import { redeployPreviews } from './git.ts'
+import { withJsonResult } from './json-result.ts'
+import { CONFIRM, stackParams } from './options.ts'
+import { release, showPlan, START_OPTIONS } from './release-commands.ts'
+import { readStackVariables } from './variables.ts'
 
 type Variables = StackVariablesBody['Variables']
 
-/** An engine that does not know the route has no variables. Any other failure must stop a deployment. */
-export async function readStackVariables(cli: Cli, stack: string): Promise<StackVariablesBody> {
-  try {
-    return await cli.client().call('GET /stacks/{name}/variables', { params: { name: stack } })
-  } catch (error) {
-    if (error instanceof EssaimError && ['not-found', 'not-implemented'].includes(error.class)) return { Variables: {} }
-    throw error
-  }
-}
-
-async function update(cli: Cli, stack: string, body: StackVariablesUpdate): Promise<number> {
-  await cli.client().call('POST /stacks/{name}/variables', { params: { name: stack }, body })
-  for (const name of [...Object.keys(body.Set ?? {}), ...(body.Remove ?? [])]) cli.stdout.write(`${name}\n`)
-  // The name may be misspelled. The change is made, so a failure of this question is no failure of the command.
-  const releases = await cli
-    .client()
-    .call('GET /stacks/{name}/releases', { params: stackParams(stackOfVariables(stack)) })
-    .catch(() => undefined)
-  if (releases?.length === 0) cli.stderr.write(`There is no stack ${stackOfVariables(stack)} yet.\n`)
-  const next = stack === stackOfVariables(stack) ? `"essaim stack deploy ${stack}"` : 'commit of each preview'
-  cli.stderr.write(`The change takes effect with the next ${next}.\n`)
+/** @param id the stack, or that of its previews' variables */
+async function update(cli: Cli, id: string, body: StackVariablesUpdate, options: OptionValues): Promise<number> {
+  await cli.client().call('POST /stacks/{name}/variables', { params: { name: id }, body })
+  const keys = Object.keys(body.Set ?? {})
+  cli.stdout.write(toLines([...keys, ...(body.Remove ?? [])]))
+  if (options['apply'] === true) return await applyVariables(cli, stackOfVariables(id), options)
+  // The change is made, so a failure of this question is no failure of the command.
+  cli.stderr.write(toLines(await describeEffect(cli, id, keys).catch(() => [])))
   return 0
 }
 
-async function readEnvFiles(cli: Cli, paths: readonly string[]): Promise<Variables> {
+async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Promise<readonly string[]> {
+  const stack = stackOfVariables(id)
+  const { Specs, VariableUsage } = await cli.client().call('GET /stacks/{name}', { params: stackParams(stack) })
+  // The name may be misspelled.
+  if (Specs.length === 0) return [`There is no stack ${stack} yet. The change takes effect with its first deployment.`]
+  if (id !== stack)
+    return [
+      `The change takes effect with "essaim stack env apply --previews ${stack}", or the next commit of each preview.`,
+    ]
+  if (VariableUsage === undefined) return [`The change takes effect with the next deployment of ${stack}.`]
+  const unused = describeUnused(VariableUsage, keys, stack)
+  if (unused.length > 0 && keys.length === 1) return unused
+  return [...unused, `The change takes effect with "essaim stack env apply ${stack}", or the next deployment.`]
+}
+
+function applyVariables(cli: Cli, stack: string, options: OptionValues): Promise<number> {
+  if (options['previews'] === true) return redeployPreviews(cli, stack, options)
+  return release(cli, { stack, request: { ApplyVariables: true } }, options)
+}
+
+/** Returns a function that gives the key for a name on the command line. It throws invalid-argument `bad-variable`. */
+async function createKeyFinder(cli: Cli, id: string, options: OptionValues): Promise<(name: string) => string> {
+  const file = options['for']
+  if (typeof file === 'string') return (name) => toFileKey(posix.normalize(file.replaceAll('\\', '/')), name)
+  const keys = Object.keys((await readStackVariables(cli, id)).Variables)
+  return (name) => findKey(name, keys)
+}
+
+async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables> {
+  const paths = (options['envFile'] as string[] | undefined) ?? []
+  // Each preview replaces it by its own host.
+  const ofPreviews = options['previews'] === true && { [PREVIEW_HOST]: `\${${PREVIEW_HOST}}` }
   const found: Record<string, string> = {}
   for (const path of paths) {
     const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentFolder(), path)
@@ -47,7 +72,7 @@ async function readEnvFiles(cli: Cli, paths: readonly string[]): Promise<Variabl
     const refuse = (problem: string): never => {
       throw invalidArgument('bad-variable', problem)
     }
-    Object.assign(found, parseEnvFile(text, path, { ...found, ...cli.env }, refuse))
+    Object.assign(found, parseEnvFile(text, path, { ...found, ...cli.env, ...ofPreviews }, refuse))
   }
   return found
 }
@@ -61,6 +86,16 @@ function parseAssignment(cli: Cli, text: string, index: number): readonly [strin
 
 const PREVIEWS = { flags: '--previews', help: "Use the variables of the stack's previews, which get none of its own" }
 
+const CHANGE_OPTIONS = [
+  { flags: '--apply', help: 'Also give the change to the running services, as "stack env apply" does' },
+  CONFIRM,
+  {
+    flags: '--for <file>',
+    help: 'Only for the services with this env_file, named from the folder of the Compose file',
+  },
+  PREVIEWS,
+]
+
 const chooseSet = (stack: string, options: OptionValues): string =>
   options['previews'] === true ? stack + PREVIEW_VARIABLES : stack
 
@@ -69,15 +104,21 @@ const set: CommandSpec = {
   arguments: '<stack> [variable...]',
   usage: 'STACK [NAME[=VALUE]...]',
   help: 'Set variables for the Compose files of a stack',
-  options: [{ flags: '--env-file <file>', list: true, help: 'Read variables from a file, or "-" for stdin' }, PREVIEWS],
+  options: [
+    { flags: '--env-file <file>', list: true, help: 'Read variables from a file, or "-" for stdin' },
+    ...CHANGE_OPTIONS,
+  ],
   async run(cli, [stack = '', ...assignments], options) {
     const variables = {
-      ...(await readEnvFiles(cli, (options['envFile'] as string[] | undefined) ?? [])),
+      ...(await readEnvFiles(cli, options)),
       ...Object.fromEntries(assignments.map((text, index) => parseAssignment(cli, text, index))),
     }
     if (Object.keys(variables).length === 0)
       throw invalidArgument('bad-variable', 'no variables given; write "essaim stack env set STACK NAME=value"')
-    return await update(cli, chooseSet(stack, options), { Set: variables })
+    const id = chooseSet(stack, options)
+    const toKey = await createKeyFinder(cli, id, options)
+    const entries = Object.entries(variables).map(([name, value]) => [toKey(name), value] as const)
+    return await update(cli, id, { Set: Object.fromEntries(entries) }, options)
   },
 }
 
@@ -116,8 +157,26 @@ const rm: CommandSpec = {
   aliases: ['remove'],
   arguments: '<stack> <name...>',
   help: 'Remove variables of a stack',
-  options: [PREVIEWS],
-  run: (cli, [stack = '', ...names], options) => update(cli, chooseSet(stack, options), { Remove: names }),
+  options: CHANGE_OPTIONS,
+  async run(cli, [stack = '', ...names], options) {
+    const id = chooseSet(stack, options)
+    return update(cli, id, { Remove: names.map(await createKeyFinder(cli, id, options)) }, options)
+  },
+}
+
+const apply: CommandSpec = {
+  name: 'apply',
+  arguments: '<stack>',
+  help: "Give the running services the stack's current variables, and change nothing else",
+  options: [...START_OPTIONS, CONFIRM, { flags: '--dry-run', help: 'Only show what would change' }, PREVIEWS],
+  async run(cli, [stack = ''], options) {
+    const needsPlan = options['dryRun'] === true || options['timeout'] !== undefined
+    if (needsPlan && options['previews'] === true)
+      throw invalidArgument('flag', '--dry-run and --timeout cannot be combined with --previews')
+    if (options['dryRun'] !== true) return applyVariables(cli, stack, options)
+    await showPlan(cli, stack, { ApplyVariables: true })
+    return 0
+  },
 }
 
 /** It writes the values that it has shown. So a deployer cannot slip in another one while the user reads. */
@@ -147,12 +206,12 @@ const confirm: CommandSpec = {
           'Nothing was confirmed. "essaim stack env set" and "rm" replace a value',
         )
     }
-    return await update(cli, stack, { Set: Object.fromEntries(changed), Remove: removed })
+    return await update(cli, stack, { Set: Object.fromEntries(changed), Remove: removed }, options)
   },
 }
 
 export const stackEnvCommands: GroupSpec = {
   name: 'env',
   help: 'Manage the variables of a stack (Essaim only)',
-  commands: [confirm, ls, rm, set],
+  commands: [withJsonResult(apply), confirm, ls, rm, set],
 }

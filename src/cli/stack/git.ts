@@ -106,7 +106,7 @@ function readLogin({ configDir }: Cli, domain: string): string {
 
 /** Serves `stack deploy --git`. */
 export async function deployFromGit(cli: Cli, stack: string, options: OptionValues): Promise<number> {
-  const other = ['data-from', 'timeout', 'with-registry-auth'].find(
+  const other = ['data-from', 'store-variables', 'timeout', 'with-registry-auth'].find(
     (flag) => options[flag.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase())] !== undefined,
   )
   if (other !== undefined) throw invalidArgument('flag', `--${other} cannot be combined with --git`)
@@ -116,6 +116,18 @@ export async function deployFromGit(cli: Cli, stack: string, options: OptionValu
       `the flags --git-… need --git; to change only them, use "essaim stack update ${stack}"`,
     )
   return await change(cli, stack, { ...(await readUpdate(cli, options)), Redeploy: true }, options)
+}
+
+/** Deploys the commit of each preview again, one after another. Returns the exit status. */
+export async function redeployPreviews(cli: Cli, stack: string, options: OptionValues): Promise<number> {
+  const { Branches } = await cli.client().call('GET /stacks/{name}/git', { params: stackParams(stack) })
+  const previews = Branches.filter(({ Stack, State }) => Stack !== stack && Stack !== '' && State !== 'removing')
+  if (previews.length === 0) cli.stdout.write(`${stack} has no previews.\n`)
+  const body = { Redeploy: true, Confirmed: readConsents(options) }
+  let status = 0
+  for (const { Stack } of previews)
+    status = Math.max(status, await change(cli, Stack, body, { ...options, quiet: true }))
+  return status
 }
 
 const UNTIL_RESUMED = 'until an admin runs "essaim backup resume", because the cluster was restored'

@@ -1,10 +1,10 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
 import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
+import { formatFileKeys } from '../../shared/api-types/stack-variables.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { runProgram } from '../../shared/base/program.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { loadComposeFiles, type ComposeFile } from '../../shared/compose/load.ts'
+import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
@@ -12,18 +12,20 @@ import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { readStackVariables } from './env.ts'
-import { currentFolder, toComposePath, toLocalPath } from './folder.ts'
+import { describeCheckout, findLocalFiles } from './checkout.ts'
+import { currentFolder, toComposePath } from './folder.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 import { stackParams } from './options.ts'
+import { readStackVariables } from './variables.ts'
 
 export interface LocalProject {
   readonly request: ReleaseRequest
   /** Sends the files that the cluster lacks for the builds. */
   readonly upload: () => Promise<void>
+  /** The values of local files that the user wants to store. The request counts on them. */
+  readonly newVariables: Variables
 }
 
-const GIT_TIMEOUT_MS = 5_000
 /** A long upload prints a line at this interval. */
 const UPLOAD_REPORT_MS = 2_000
 
@@ -43,20 +45,26 @@ export async function readProject(
     readStackVariables(cli, stack),
     named.includes('-') ? readText(cli.stdin) : '',
   ])
-  const file = loadComposeFiles(
-    named.map((path) => toComposePath(path)),
-    { folder: currentFolder(), environment: cli.env, stdin, stackVariables },
-  )
+  const paths = named.map((path) => toComposePath(path))
+  const loading = { folder: withMemory(currentFolder()), environment: cli.env, stdin, stackVariables }
+  const loaded = loadComposeFiles(paths, loading)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
-  const commit = describeCommit(file)
-  const convert = (answers: readonly string[]): ProjectRelease =>
-    toRelease(file, { stack, running: toRunningStack(specs), confirmed: answers })
-  const { request, uploads, checks } = await withConsent(
-    cli,
-    convert,
-    (options['confirm'] as string[] | undefined) ?? [],
-    asks,
-  )
+  const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
+  const given = (options['confirm'] as string[] | undefined) ?? []
+  const input = {
+    stack,
+    running: toRunningStack(specs),
+    confirmed: given,
+    isLocal: (path: string) => localFiles.has(path),
+  }
+  const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes('local-variables')
+  const mayStore = mayOffer || options['storeVariables'] === true
+  const newVariables = mayStore ? await chooseNewVariables(cli, toRelease(loaded, input), options) : {}
+  const file = mayStore
+    ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
+    : loaded
+  const convert = (answers: readonly string[]): ProjectRelease => toRelease(file, { ...input, confirmed: answers })
+  const { request, uploads, checks } = await withConsent(cli, convert, given, asks)
   const files = new ProjectFiles()
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
@@ -64,15 +72,28 @@ export async function readProject(
   return {
     request: {
       ...(options['withRegistryAuth'] === true ? withLogins(cli, filled) : filled),
-      ...(await commit),
+      ...checkout,
       ...(typeof options['dataFrom'] === 'string' && { DataFrom: options['dataFrom'] }),
       ...(Version !== undefined && { VariablesVersion: Version }),
       DataChecks: checks,
       Prune: options['prune'] === true,
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
+    newVariables,
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
+}
+
+async function chooseNewVariables(
+  cli: Cli,
+  { request, localValues }: ProjectRelease,
+  options: OptionValues,
+): Promise<Variables> {
+  const keys = Object.keys(request.Variables?.Local ?? {})
+  if (keys.length === 0 || options['storeVariables'] === true) return localValues
+  cli.stderr.write(toLines([`These values come from files that are not in git: ${formatFileKeys(keys)}`]))
+  const question = "Are they right for this stack, and should the cluster keep them for everybody's deployments?"
+  return (await confirmed(cli, question)) ? localValues : {}
 }
 
 /** A copied database keeps its password, which is often a variable of the other stack. */
@@ -125,16 +146,6 @@ function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest
       ...(Build && { Build: { ...Build, RegistryAuth: baseImageLogins(configDir, Build) } }),
     })),
   }
-}
-
-/** A project without git, or a machine without it, gives a release without a commit. */
-async function describeCommit({ folder }: ComposeFile): Promise<Pick<ReleaseRequest, 'Commit'>> {
-  // A downloaded folder may have a `.git/config` that names a program as its monitor.
-  const git = ['-C', toLocalPath(folder.workingDir), '-c', 'core.fsmonitor=false', '--no-optional-locks']
-  const args = [...git, 'status', '--porcelain=v2', '--branch', '--', '.']
-  const { stdout = '' } = (await runProgram('git', args, { timeoutMs: GIT_TIMEOUT_MS }).catch(() => undefined)) ?? {}
-  const commit = /^# branch\.oid ([\da-f]+)$/m.exec(stdout)?.[1]
-  return commit === undefined ? {} : { Commit: /^[^#]/m.test(stdout.trim()) ? `${commit}-dirty` : commit }
 }
 
 function reportUpload(cli: Cli, options: OptionValues): (bytes: number) => void {

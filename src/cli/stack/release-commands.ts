@@ -2,17 +2,25 @@
 import { isDeepStrictEqual } from 'node:util'
 import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
-import type { ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
-import { formatChanges, formatRelease, HISTORY_COLUMNS, HISTORY_FIELDS, toLines } from '../output/releases.ts'
+import {
+  formatChanges,
+  formatRelease,
+  HISTORY_COLUMNS,
+  HISTORY_FIELDS,
+  SUBJECT_COLUMNS,
+  toLines,
+} from '../output/releases.ts'
 import { parseDuration } from '../values.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
 import { withJsonResult, addToResult, type ReleaseCli } from './json-result.ts'
 import { COMPOSE_FILE, CONFIRM, readConsents, stackParams, UPGRADE, WAIT_OPTIONS } from './options.ts'
+import { storeVariables } from './variables.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
 
@@ -35,7 +43,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
 ]
 
-const START_OPTIONS: readonly OptionSpec[] = [
+export const START_OPTIONS: readonly OptionSpec[] = [
   ...WAIT_OPTIONS,
   { flags: '--timeout <duration>', help: 'Go back if the release takes longer than this (Essaim only)' },
 ]
@@ -53,7 +61,15 @@ const deploy: CommandSpec = {
   aliases: ['up'],
   arguments: '<stack>',
   help: 'Deploy a new stack or update an existing stack',
-  options: [...PROJECT_OPTIONS, ...GIT_OPTIONS, ...START_OPTIONS],
+  options: [
+    ...PROJECT_OPTIONS,
+    ...GIT_OPTIONS,
+    ...START_OPTIONS,
+    {
+      flags: '--store-variables',
+      help: 'Keep the values of env files that are not in git in the cluster (Essaim only)',
+    },
+  ],
   async run(cli, [stack = ''], options) {
     if (Object.entries(options).some(([name, value]) => name.startsWith('git') && value !== undefined))
       return deployFromGit(cli, stack, options)
@@ -74,8 +90,8 @@ async function deployProject(
 ): Promise<number> {
   const { result = {} } = cli
   const recording: ReleaseCli = { ...cli, result }
-  const { request, upload } = await readProject(cli, stack, options, true)
-  const status = await release(recording, { stack, request, upload }, options)
+  const project = await readProject(cli, stack, options, true)
+  const status = await release(recording, { stack, ...project }, options)
   const cause = result.Release?.Cause
   const hasReadStdin = (options['composeFile'] as string[] | undefined)?.includes('-') === true
   if (cause?.Code !== 'context-incomplete' || isDeepStrictEqual(cause, repeatedFor) || hasReadStdin) return status
@@ -106,12 +122,14 @@ const rollback: CommandSpec = {
     { flags: '--data', help: 'Also return the volumes to their restore points; the present data is kept' },
     { flags: '-y, --yes', help: 'With --data: Do not ask before data is replaced' },
     { flags: '--dry-run', help: 'Only show what would change' },
+    { flags: '--old-variables', help: 'Also give the variables the values that they had in that release' },
     { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, which may damage data' },
   ],
   async run(cli, [stack = '', number], options) {
     const request: RollbackRequest = {
       RollbackTo: number === undefined ? 0 : parseNumber(number),
       OlderDatabases: options['olderDatabases'] === true,
+      ...(options['oldVariables'] === true && { OldVariables: true }),
       ...(options['data'] === true && { Data: true }),
     }
     if (options['dryRun'] !== true) return release(cli, { stack, request }, options)
@@ -152,10 +170,10 @@ const history: CommandSpec = {
     const format = options['format'] as string | undefined
     const all = await listReleases(cli, stack)
     const one = number === undefined ? undefined : findRelease(all, parseNumber(number))
+    const columns = HISTORY_COLUMNS + (all.some(({ CommitSubject }) => CommitSubject) ? SUBJECT_COLUMNS : '')
     if (one !== undefined && format === undefined)
       cli.stdout.write(formatRelease(one) + (await formatLastLines(cli, one)))
-    else
-      cli.stdout.write(renderListing(one ? [one] : all, { fields: HISTORY_FIELDS, columns: HISTORY_COLUMNS, format }))
+    else cli.stdout.write(renderListing(one ? [one] : all, { fields: HISTORY_FIELDS, columns, format }))
     return 0
   },
 }
@@ -188,7 +206,7 @@ function findRelease(all: readonly Release[], number: number): Release {
   )
 }
 
-type Request = ReleaseRequest | RollbackRequest
+type Request = ReleaseRequest | RollbackRequest | ApplyRequest
 
 async function makePlan(cli: Cli, stack: string, body: Request): Promise<ReleasePlan> {
   const plan = await cli
@@ -199,7 +217,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
   return plan
 }
 
-async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
+export async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
   const plan = await makePlan(cli, stack, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
   cli.stderr.write(toLines(plan.Questions.map(({ ID, Text }) => `${Text}. This needs --confirm ${ID}.`)))
@@ -211,10 +229,16 @@ interface Submission {
   readonly request: Request
   /** Sends the files that the builds need. It runs only when the plan is accepted. */
   readonly upload?: () => Promise<void>
+  /** They are stored when the release has started. */
+  readonly newVariables?: Readonly<Record<string, string>>
 }
 
 /** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
-async function release(cli: Cli, { stack, request, upload }: Submission, options: OptionValues): Promise<number> {
+export async function release(
+  cli: Cli,
+  { stack, request, upload, newVariables = {} }: Submission,
+  options: OptionValues,
+): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
   const Confirmed = readConsents(options)
@@ -223,6 +247,7 @@ async function release(cli: Cli, { stack, request, upload }: Submission, options
   const consent = options['data'] === true ? await confirmOlderData(cli, plan, options) : {}
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...answers, ...consent })
+  await storeVariables(cli, stack, newVariables)
   if (plan.Changes.length === 0 && !isInProgress(started)) {
     addToResult(cli, { Release: started })
     cli.stdout.write(`Nothing to change in ${stack}.\n`)

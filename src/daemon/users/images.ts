@@ -30,7 +30,14 @@ import { progressTo } from '../../api/routes/images.ts'
 import { imageFor, imageSummaryFor } from '../../api/versions/images.ts'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { isPlaceholder } from '../../shared/base/built-images.ts'
-import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import {
+  conflict,
+  EssaimError,
+  invalidArgument,
+  messageOf,
+  notFound,
+  permissionDenied,
+} from '../../shared/base/errors.ts'
 import { QUOTA_BYTES_PER_NAME, type ImageService } from '../../runtime/image/contract.ts'
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
 import { otherNodes, type RouteParts } from '../serve-api/api-routes.ts'
@@ -156,9 +163,16 @@ export class UserImages {
       const advice = isStackAccount(user)
         ? adviseLogin(user)
         : `log in and add --with-registry-auth, or send it with "docker load", or ask an admin for --image-add ${repository}`
-      throw refusal(user, FIELD, `use the image ${name}, which its registry does not show (${messageOf(error)})`, {
-        advice,
-      })
+      const refused = refusal(
+        user,
+        FIELD,
+        `use the image ${name}, which its registry does not show (${messageOf(error)})`,
+        {
+          advice,
+        },
+      )
+      // With this code, the commit is tried again.
+      throw isStackAccount(user) ? permissionDenied('image-unavailable', refused.message, { cause: error }) : refused
     })
     if (fits(found)) return { name, found }
     throw refusal(user, FIELD, `use the image ${name}`, { advice: 'its registry answers with another digest' })

@@ -185,6 +185,7 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
         ...Object.entries(RESTORE_FIELDS).flatMap(([field, noun]) => named(noun, received, field)),
       ]
     if (key !== RELEASE) return named('release', params, 'number')
+    if (read(received, 'ApplyVariables') === true) return ['new variables']
     const rollback = read(received, 'RollbackTo')
     if (typeof rollback === 'number') return [rollback === 0 ? 'rollback' : `rollback to release ${rollback}`]
     return [...named('commit', received, 'Commit'), ...named('data from', received, 'DataFrom')]

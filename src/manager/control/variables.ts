@@ -5,15 +5,17 @@
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
 import { ADMIN, formatAuthor, recordsAuthors, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
+import { parseKey } from '../../shared/api-types/stack-variables.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { PROJECTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import type { ReadView } from '../store/contract.ts'
 import { authorOf } from './authors.ts'
 import type { ControlParts } from './parts.ts'
 
 const STACK_NAME = /^[a-zA-Z\d][\w.-]{0,62}$/
-/** Such as an env file can have. `__proto__` would get lost in a map. */
-const VARIABLE_NAME = /^(?!__proto__$)[A-Za-z_][\w.-]{0,254}$/
+/** A name such as an env file can have, perhaps after that file's path. `__proto__` would get lost in a map. */
+const VARIABLE_KEY = /^([^\p{C}=]{1,255}:)?(?!__proto__$)[A-Za-z_][\w.-]{0,254}$/u
 /** For all names and values of a stack. More is refused. */
 const MAX_BYTES = 256 * 1024
 /** Each plan looks for their values in each service. */
@@ -37,6 +39,8 @@ export function variableHandlers({ store }: ControlParts) {
             'stack-name',
             `${request.stack} is a preview; use "stack env set --previews ${source.id}"`,
           )
+        if (Object.keys(request.set).some((key) => parseKey(key).file !== ''))
+          requireLevel(view.cluster()?.featureLevel ?? 0, PROJECTS_LEVEL, 'a variable can belong to one env file')
         const current = view.get('stackVariables', request.stack)
         const next = apply(view, current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
@@ -59,7 +63,7 @@ export function variableHandlers({ store }: ControlParts) {
 function validate({ stack, set, remove }: StackVariablesRequest): void {
   if (!STACK_NAME.test(stack))
     throw invalidArgument('stack-name', 'the name of a stack has up to 63 letters, digits, "_", "." and "-"')
-  if (![...Object.keys(set), ...remove].every((name) => VARIABLE_NAME.test(name)))
+  if (![...Object.keys(set), ...remove].every((name) => VARIABLE_KEY.test(name)))
     throw invalidArgument(
       'bad-variable',
       'the name of a variable has letters, digits, "_", "." and "-", and starts with a letter or "_"',
@@ -93,7 +97,7 @@ function apply(
 }
 
 /** Returns the deployer who has last set or removed each variable, by name. Those of admins are left out. */
-function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
+export function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
   const recorded = new Map(Object.entries(authors))
   return new Map(changedByDeployers.map((name) => [name, recorded.get(name) ?? UNKNOWN_AUTHOR]))
 }

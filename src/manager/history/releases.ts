@@ -20,7 +20,10 @@ function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 
   if (state === ReleaseState.RUNNING) {
     if (origin === ReleaseOrigin.ROLLBACK)
       return { Kind: 'rollback', Level: 'warning', Text: `has started, as a rollback to release ${rollbackTo}` }
-    return { Kind: 'deploy', Level: 'info', Text: `has started${commit && `, with the commit ${commit}`}` }
+    if (origin === ReleaseOrigin.VARIABLES)
+      return { Kind: 'deploy', Level: 'info', Text: 'has started, with new variables' }
+    const subject = release.commitSubject ? `: ${release.commitSubject} (${release.commitAuthor ?? ''})` : ''
+    return { Kind: 'deploy', Level: 'info', Text: `has started${commit && `, with the commit ${commit}${subject}`}` }
   }
   if (state === ReleaseState.COMPLETE) return { Kind: 'update', Level: 'info', Text: 'is complete' }
   if (state === ReleaseState.REVERTING || origin === ReleaseOrigin.SERVICES)

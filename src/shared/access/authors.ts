@@ -4,14 +4,15 @@
  *
  * An author is the id of a deployer or of a stack's account, `ADMIN`, or `UNKNOWN_AUTHOR`.
  */
-import type { ServiceSpec, StoredUser } from '../../../proto/gen/objects.ts'
+import type { Service, ServiceSpec, StoredUser } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../base/errors.ts'
 import { AUTHORS_LEVEL } from '../base/feature-level.ts'
-import { lacksConstraint } from './changes.ts'
+import { CONFINED_LABEL, IMAGE_LABEL } from '../base/stack-labels.ts'
+import { judgeChange, lacksConstraint } from './changes.ts'
 import { claimService } from './claims.ts'
 import { findDeployer, inStack, stackAccountId } from './stack-grants.ts'
-import { judgeShell } from './tasks.ts'
-import { hasRole, isStackAccount, mayDeploy, nameOf, stackOwning, type WholeStore } from './users.ts'
+import { imagesIn, judgeShell } from './tasks.ts'
+import { hasRole, isStackAccount, mayDeploy, nameOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
 /** All admins are one author, because none has more rights than another. */
 export const ADMIN = ''
@@ -49,6 +50,30 @@ export function mayAuthorRun(facts: WholeStore, author: string, spec: ServiceSpe
   })
 }
 
+/** As `mayAuthorRun`, for an author who may have chosen any text of the spec, also its labels and routes. */
+export function mayAuthorWrite(
+  facts: WholeStore,
+  author: string,
+  service: Service,
+  { before, spec }: { readonly before: ServiceSpec | undefined; readonly spec: ServiceSpec },
+): boolean {
+  const mayWrite = (user: StoredUser): boolean =>
+    isGranted(() => {
+      const deployer = { user, facts, images: imagesIn(spec.task) }
+      const after = { ...service, spec: claimAs(deployer, spec) }
+      judgeChange(deployer, { kind: 'service', before: before && { ...service, spec: before }, after })
+    })
+  // The routes of an admin's service are not confined to its stack, whatever the checks above say.
+  const labels = spec.annotations?.labels ?? {}
+  const mayLeaveStack = !(CONFINED_LABEL in labels) && !haveSameLabels(labels, before?.annotations?.labels ?? labels)
+  return mayAuthorRun(facts, author, spec) && isAllowed(facts, author, spec, (user) => !mayLeaveStack && mayWrite(user))
+}
+
+type Labels = Readonly<Record<string, string>>
+
+const haveSameLabels = (left: Labels, right: Labels): boolean =>
+  Object.keys({ ...left, ...right }).every((key) => key === IMAGE_LABEL || left[key] === right[key])
+
 function isAllowed(
   facts: WholeStore,
   author: string,
@@ -66,13 +91,24 @@ function isAllowed(
   return account !== undefined && allows(account)
 }
 
-function mayReach(facts: WholeStore, user: StoredUser, spec: ServiceSpec): boolean {
+function claimAs(deployer: Deployer, spec: ServiceSpec): ServiceSpec {
+  const { facts } = deployer
   const findNetwork = (reference: string) =>
     facts.get('network', reference) ?? [...facts.list('network')].find((each) => nameOf(each) === reference)
-  try {
+  return claimService(deployer, spec, undefined, findNetwork)
+}
+
+function mayReach(facts: WholeStore, user: StoredUser, spec: ServiceSpec): boolean {
+  return isGranted(() => {
     const deployer = { user, facts, images: [] }
-    const { task, annotations } = claimService(deployer, spec, undefined, findNetwork)
+    const { task, annotations } = claimAs(deployer, spec)
     judgeShell(deployer, { spec: task, serviceAnnotations: annotations })
+  })
+}
+
+function isGranted(judge: () => void): boolean {
+  try {
+    judge()
     return true
   } catch (error) {
     if (hasCode(error, 'not-granted')) return false

@@ -18,6 +18,7 @@ export {
   hasDeployers,
   mayAuthorReach,
   mayAuthorRun,
+  mayAuthorWrite,
   recordsAuthors,
   UNKNOWN_AUTHOR,
 } from './authors.ts'

@@ -11,6 +11,9 @@ export const GIT_USER = 'git'
 /** Added to a stack's name, this names the variables of its previews. No stack can have such a name. */
 export const PREVIEW_VARIABLES = '.previews'
 
+/** The variable with a preview's own host. */
+export const PREVIEW_HOST = 'PREVIEW_HOST'
+
 export const stackOfVariables = (id: string): string =>
   id.endsWith(PREVIEW_VARIABLES) ? id.slice(0, -PREVIEW_VARIABLES.length) : id
 

@@ -37,11 +37,18 @@ export const describeUnfinishedStack = ({ Number, State }: NewestRelease): strin
 /** The local socket has no user, and the audit log calls it `local`. Who has changed single services may be unknown. */
 export const formatUser = ({ User, Origin }: Release): string => User || (Origin === 'services' ? '' : 'local')
 
+/** Returns `Fix the cart (Ann)`, or '' if the release does not know its commit's subject. */
+export const formatSubject = ({
+  CommitSubject = '',
+  CommitAuthor,
+}: Pick<Release, 'CommitSubject' | 'CommitAuthor'>): string =>
+  CommitAuthor ? `${CommitSubject} (${CommitAuthor})` : CommitSubject
+
 /** More names would not fit into a row of a table. */
 const NAMED_CHANGES = 4
 
 /** Names what a release changes, without the stack's prefix: `web, worker, -cache`. */
-export function summarizeChanges({ Stack, Changes, RollbackTo }: Release): string {
+export function summarizeChanges({ Stack, Changes, RollbackTo, Origin }: Release): string {
   const ofServices = Changes.filter(({ Kind }) => Kind === 'service' || Kind === 'job')
   const names = (ofServices.length > 0 ? ofServices : Changes).map(({ Action, Name }) => {
     const sign = Action === 'create' ? '+' : Action === 'remove' ? '-' : ''
@@ -49,6 +56,7 @@ export function summarizeChanges({ Stack, Changes, RollbackTo }: Release): strin
   })
   const shown = names.length > NAMED_CHANGES + 1 ? names.slice(0, NAMED_CHANGES) : names
   const list = shown.join(', ') + (shown === names ? '' : ` and ${names.length - NAMED_CHANGES} more`)
+  if (Origin === 'variables') return `variables: ${list}`
   return RollbackTo === undefined
     ? list
     : `back to ${RollbackTo}${restoresData({ Changes }) ? ' with data' : ''}: ${list}`

@@ -1,3 +1,80 @@
 /** The variables for a stack's Compose files: what clients may load. The schemas are in `routes/`. */
+import { invalidArgument } from '../base/errors.ts'
+import type { VariableUsage } from './routes/stack-variables.ts'
 
 export type * from './routes/stack-variables.ts'
+
+/** The env file beside the Compose file. Its variables are also those of `${NAME}`. */
+export const DOT_ENV = '.env'
+
+/** Returns the key under which a stack keeps a variable for one env file. */
+export const toFileKey = (file: string, name: string): string => `${file}:${name}`
+
+/** `file` is '' for a variable of the whole stack. */
+export function parseKey(key: string): { readonly file: string; readonly name: string } {
+  const colon = key.lastIndexOf(':')
+  return { file: key.slice(0, Math.max(0, colon)), name: key.slice(colon + 1) }
+}
+
+/** Returns the keys of the stack's variables that an env file gets. Of two with the same name, the later one counts. */
+export function selectKeys(
+  { Mentioned, EnvFiles }: VariableUsage,
+  file: string,
+  keys: readonly string[],
+): readonly string[] {
+  const listed = new Set(Object.hasOwn(EnvFiles, file) ? EnvFiles[file] : [])
+  const takesNewNames = file === DOT_ENV || Object.keys(EnvFiles).length === 1
+  const claimed = file === DOT_ENV ? Object.values(EnvFiles).flat() : Mentioned
+  const ofOthers = new Set(takesNewNames ? claimed : [])
+  const general = keys.filter((key) => parseKey(key).file === '')
+  return [
+    ...general.filter((name) => listed.has(name) || (takesNewNames && !ofOthers.has(name))),
+    ...keys.filter((key) => parseKey(key).file === file),
+  ]
+}
+
+/** Returns the keys that have no effect on the project. */
+export function listUnused(usage: VariableUsage, keys: readonly string[]): readonly string[] {
+  const used = new Set([
+    ...usage.Mentioned.flatMap((name) => [name, toFileKey(DOT_ENV, name)]),
+    ...Object.keys(usage.EnvFiles).flatMap((file) => selectKeys(usage, file, keys)),
+  ])
+  return keys.filter((key) => !used.has(key)).sort()
+}
+
+/** Returns a warning if some of the keys have no effect. @param variablesOf such as `shop` or `--previews shop` */
+export function describeUnused(usage: VariableUsage, keys: readonly string[], variablesOf: string): readonly string[] {
+  const unused = listUnused(usage, keys)
+  if (unused.length === 0) return []
+  const files = Object.keys(usage.EnvFiles)
+  const advice =
+    files.length === 0
+      ? ''
+      : `; "essaim stack env set ${variablesOf} --for FILE NAME=value" adds a variable to ${files.join(' or ')}`
+  return [`no service uses these variables of the stack: ${formatNames(unused)}${advice}`]
+}
+
+/**
+ * Returns the key that a user means by a name. If the stack has that name only for one env file, it is that variable.
+ *
+ * @throws invalid-argument `bad-variable` if several files have their own
+ */
+export function findKey(name: string, keys: readonly string[]): string {
+  const ofFiles = keys.includes(name) ? [] : keys.filter((key) => parseKey(key).name === name)
+  if (ofFiles.length <= 1) return ofFiles[0] ?? name
+  throw invalidArgument('bad-variable', `several env files have their own ${name}; write ${ofFiles.join(' or ')}`)
+}
+
+/** A sentence names no more variables. */
+const MAX_NAMED = 20
+
+export function formatNames(names: readonly string[]): string {
+  const rest = names.length > MAX_NAMED ? ` and ${names.length - MAX_NAMED} more` : ''
+  return names.slice(0, MAX_NAMED).join(', ') + rest
+}
+
+/** Returns `A, B (.env); C (db.env)`. */
+export function formatFileKeys(keys: readonly string[]): string {
+  const byFile = Map.groupBy(keys.map(parseKey), ({ file }) => file)
+  return [...byFile].map(([file, own]) => `${formatNames(own.map(({ name }) => name))} (${file})`).join('; ')
+}

@@ -34,6 +34,9 @@ export const WHOLE_RESTORES_LEVEL = 8
 /** Needed for the authors of specs, files, variables, builds and repositories, and for each deployer's own uploads. */
 export const AUTHORS_LEVEL = 8
 
+/** Needed for the variables of single env files, for what a release records about its project, and for the questions about that. */
+export const PROJECTS_LEVEL = 8
+
 /** Needed for `DataPlace`, which an earlier build drops. Without places, no database is checked or upgraded. */
 export const DATA_PLACES_LEVEL = 8
 

@@ -44,7 +44,7 @@ export function readBuildSection(conversion: Conversion, service: string, build:
     Target: parseText(build['target']) || undefined,
     Labels: filled(parseLabels(build['labels'])),
     Secrets: filled(toSecrets(conversion, `${place}.secrets`, build['secrets'])),
-    Platform: parseText(build['platform'] ?? (platforms.length === 1 ? platforms[0] : undefined)),
+    Platform: parseText(build['platform'] || (platforms.length === 1 ? platforms[0] : undefined)) || undefined,
     ExtraHosts: build['extra_hosts'] ? parseHosts(build['extra_hosts']) : undefined,
     Network: build['network'] === 'none' ? 'none' : undefined,
     ShmSize: parseBytes(`${place}.shm_size`, build['shm_size']),

@@ -20,6 +20,8 @@ export interface ComposeDocument {
   readonly where: (path: Path) => string
   /** The variables without a default that are not set, each with its first `file:line`. */
   readonly unset: ReadonlyMap<string, string>
+  /** The texts with a `$`, as they were written. */
+  readonly templates: readonly { readonly path: Path; readonly text: string }[]
   readonly tree: Tree
   /** Paths with the tag `!reset`. Their values are removed, also those of earlier files. */
   readonly reset: readonly Path[]
@@ -33,6 +35,8 @@ export interface DocumentOptions {
   /** Content of standard input, which is read when the file is `-`. */
   readonly stdin?: string
   readonly skipInterpolation?: boolean
+  /** Says at which paths the variables stay as they were written. */
+  readonly keepsTemplate?: (path: Path) => boolean
 }
 
 /** The node that each alias stands for. */
@@ -72,21 +76,36 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   if (error !== undefined) throw invalidArgument('compose-file', `yaml: ${file}: ${error.message}`)
   const targets = resolveAliases(document, file, lines)
   dropResetInLists(document)
+  keepHugeNumbers(document)
   const parsed: unknown = document.toJS({ maxAliasCount: MAX_ALIASES })
   if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
   const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
   const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
   const unset = new Map<string, string>()
-  const expand = (value: string, path: Path): string =>
-    interpolate(value, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
+  const templates: { path: Path; text: string }[] = []
+  const expand = (value: string, path: Path): string => {
+    templates.push({ path, text: value })
+    if (options.keepsTemplate?.(path) === true) return value
+    return interpolate(value, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
       unset.set(name, unset.get(name) ?? where(path)),
     )
+  }
   const tree = withoutExtensions(
     options.skipInterpolation === true ? parsed : (interpolateTree(parsed, expand) as Tree),
   )
   checkShape(withoutMarked(tree, marks.reset), where)
   const path = file === '-' ? undefined : resolvePath(options.folder.workingDir, file)
-  return { file, path, text, where, unset, tree, ...marks }
+  return { file, path, text, where, unset, templates, tree, ...marks }
+}
+
+/** For Docker's YAML library, what overflows a number is text. `1234e567` is more likely the id of a commit. */
+function keepHugeNumbers(document: Document): void {
+  visit(document, {
+    Scalar(_key, node) {
+      const isInfinite = node.value === Infinity || node.value === -Infinity
+      if (isInfinite && /\d/.test(node.source ?? '')) node.value = node.source
+    },
+  })
 }
 
 /** Finds the node of each alias in one pass. The library would search the whole file for each. */

@@ -1,6 +1,7 @@
 /** Parses `.env` and the files of `env_file`. Follows compose-spec, 05-services.md ("Env_file format"). */
+import type { VariableLine } from '../api-types/stack-variables.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { interpolate, valueOf, type Environment } from './interpolate.ts'
+import { escapeDollars, interpolate, listNames, valueOf, type Environment } from './interpolate.ts'
 
 const BLANK = /\s*(?:#.*\s*)*/y
 const NAME = /(?:export[ \t]+)?([\w.[\]-]+)[ \t]*(?:([=:])[ \t]*|(?=#|\r?$))/my
@@ -9,10 +10,23 @@ const VALUE =
   /(?:'((?:\\'|[^'])*)'|"((?:\\[^]|[^"\\])*)")(?=[ \t]*(?:#|\r?$))|(?!['"])(.*?)(?=[ \t]*\r?$|[ \t]*(?<=[ \t])#)/my
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', '\\': '\\', '"': '"', $: '$$' }
 
+export type Lookup = (name: string) => string | undefined
+
+export interface EnvLine extends VariableLine {
+  /** As `file:line`. */
+  readonly place?: string
+}
+
+export interface Expansion {
+  /** Called for a `$NAME` that is not set, which is often part of a password. */
+  readonly warn?: ((text: string) => void) | undefined
+  /** Called before each line, with the length that its value can have at most. */
+  readonly spend?: (length: number) => void
+}
+
 /**
  * Returns the variables of a file. `$NAME` and a name without a value are read from `outer`, or else from earlier lines.
  *
- * @param warn called for a `$NAME` that is not set, which is often part of a password
  * @throws invalid-argument `compose-file`. Errors and warnings name the line, but do not show it: it may be a secret
  */
 export function parseEnvFile(
@@ -21,7 +35,12 @@ export function parseEnvFile(
   outer: Environment,
   warn?: (text: string) => void,
 ): Readonly<Record<string, string>> {
-  const variables = new Map<string, string>()
+  return Object.fromEntries(expandLines(parseEnvLines(text, path), (name) => valueOf(outer, name), { warn }))
+}
+
+/** Returns the entries of a file, with their `$NAME` still in them. @throws invalid-argument `compose-file` */
+export function parseEnvLines(text: string, path: string): readonly EnvLine[] {
+  const lines: EnvLine[] = []
   let at = 0
   const take = (pattern: RegExp): RegExpExecArray | null => {
     pattern.lastIndex = at
@@ -35,19 +54,38 @@ export function parseEnvFile(
     const written = separator === undefined ? undefined : take(VALUE)
     if (name === undefined || written === null)
       throw invalidArgument('compose-file', `${place}: expected NAME=value, NAME='value' or NAME="value"`)
-    const known = { ...Object.fromEntries(variables), ...outer }
-    const value = written === undefined ? valueOf(outer, name) : toValue(written, known, place, warn)
-    if (value !== undefined) variables.set(name, value)
+    lines.push({ Name: name, place, ...(written && { Template: toTemplate(written) }) })
   }
-  return Object.fromEntries(variables)
+  return lines
 }
 
-function toValue(written: RegExpExecArray, known: Environment, place: string, warn?: (text: string) => void): string {
-  const [, literal, quoted, plain = ''] = written
-  if (literal !== undefined) return literal.replaceAll("\\'", "'")
-  const unescaped = quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain
+function toTemplate([, literal, quoted, plain = '']: RegExpExecArray): string {
+  if (literal !== undefined) return escapeDollars(literal.replaceAll("\\'", "'"))
+  return quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain
+}
+
+/** Returns the variables that a line refers to. */
+export const listReferences = ({ Name, Template }: VariableLine): readonly string[] =>
+  Template === undefined ? [Name] : listNames(Template)
+
+/** @throws invalid-argument `compose-file` */
+export function expandLines(lines: readonly EnvLine[], outer: Lookup, expansion: Expansion): Map<string, string> {
+  const variables = new Map<string, string>()
+  for (const line of lines) {
+    const value = expandLine(line, (name) => outer(name) ?? variables.get(name), expansion)
+    if (value !== undefined) variables.set(line.Name, value)
+  }
+  return variables
+}
+
+/** Returns undefined for a name without a value that is not set. @throws invalid-argument `compose-file` */
+export function expandLine(line: EnvLine, lookup: Lookup, { warn, spend }: Expansion): string | undefined {
+  const { Name, Template, place = Name } = line
+  const known = listReferences(line).map((name) => [name, lookup(name)] as const)
+  spend?.(known.reduce((sum, [, value = '']) => sum + value.length, Name.length + (Template?.length ?? 0)))
+  if (Template === undefined) return lookup(Name)
   const unset: string[] = []
-  const value = expand(unescaped, known, place, (name) => unset.push(name))
+  const value = expand(Template, Object.fromEntries(known), place, (name) => unset.push(name))
   if (unset.length > 0)
     warn?.(`${place}: a variable in this value is not set, and becomes empty; use single quotes to keep a $`)
   return value

@@ -5,7 +5,7 @@ import { listed, parsePairs } from './merge.ts'
 import { IMAGE_LABEL, NAMESPACE_LABEL } from './names.ts'
 import { routingOf } from './routes.ts'
 import { isRecord } from './schema.ts'
-import { escapeTemplate } from './service.ts'
+import { escapeTemplate } from './variables/expand.ts'
 import { SERVICE_LABEL } from './unsupported.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 

@@ -84,12 +84,26 @@ function substitute(inner: string, context: Interpolation, depth: number): strin
       throw invalidArgument(
         'interpolation',
         `${context.place}: required variable ${name} is missing a value: ${expand(word, context, depth + 1)}`,
+        { facts: { variable: name } },
       )
     default:
       if (value === undefined) context.onUnset?.(name)
       return value ?? ''
   }
 }
+
+const REFERENCE = /\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(\})?)/g
+
+/** Returns the name of each reference to a variable, also of those in defaults. */
+export const listNames = (text: string): readonly string[] =>
+  [...text.matchAll(REFERENCE)].flatMap(([, bare, braced]) => bare ?? braced ?? [])
+
+/** Returns the names of the references that have no default. */
+export const listRequiredNames = (text: string): readonly string[] =>
+  [...text.matchAll(REFERENCE)].flatMap(([, bare, braced, end]) => bare ?? (end && braced) ?? [])
+
+/** Returns a text that `interpolate` turns into this value. */
+export const escapeDollars = (value: string): string => value.replaceAll('$', () => '$$')
 
 /** Changes every string with a `$` in a parsed file, but not the keys. */
 export function interpolateTree(

@@ -7,7 +7,7 @@
 import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
-import { parseEnvFile } from './env-file.ts'
+import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
 import { dirname, isAbsolute, isRemote, readText, relative, type ComposeFolder } from './files.ts'
 import { findComposeFiles } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
@@ -15,6 +15,7 @@ import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePa
 import type { Origin } from './places.ts'
 import { isRecord } from './schema.ts'
 import { parseList, parseText, tree } from './values.ts'
+import { toGeneralVariables } from './variables/expand.ts'
 
 export interface ComposeFile {
   /** The folder of the first file. Relative paths start there. */
@@ -22,7 +23,13 @@ export interface ComposeFile {
   readonly tree: Tree
   /** The variables of the stack, of the client and of the file `.env`, in this order of precedence. */
   readonly environment: Environment
+  /** By their keys. */
   readonly stackVariables: Variables
+  readonly shell: Environment
+  /** The lines of the files that give values to `${NAME}`, by their absolute paths: `.env`, and those of `include`. */
+  readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
+  /** Returns `tree` again, with the variables at some paths as they were written. */
+  readonly readTemplates: (at: (path: Path) => boolean) => Tree
   /** The files that were read. Later ones override earlier ones. */
   readonly origins: readonly Origin[]
   /** What the user should know about the choice of files and variables. */
@@ -32,7 +39,7 @@ export interface ComposeFile {
 export type Variables = Readonly<Record<string, string>>
 
 export interface ComposeLoadOptions extends DocumentOptions {
-  /** The variables that the cluster keeps for the stack. They count as part of `.env`, but nothing overrides them. */
+  /** The variables that the cluster keeps for the stack. Nothing overrides them. */
   readonly stackVariables?: Variables
 }
 
@@ -48,23 +55,60 @@ const MAX_READS = 1_000
 export function loadComposeFiles(named: readonly string[], options: ComposeLoadOptions): ComposeFile {
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
   const [first = '-'] = files
-  const { folder, stackVariables = {} } = options
+  const { environment: shell, stackVariables = {} } = options
+  const folder = withMemory(options.folder)
   const workingDir = first === '-' ? folder.workingDir : dirname(resolvePath(folder.workingDir, first))
-  const environment = withEnvFiles({ folder, environment: { ...options.environment, ...stackVariables } }, workingDir)
+  const defaults = new Map<string, readonly EnvLine[]>()
+  const outer = { ...shell, ...toGeneralVariables(stackVariables) }
+  const environment = withEnvFiles({ folder, defaults, environment: outer }, workingDir)
   const origins: Origin[] = []
-  const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0, origins }))
+  const loading = { ...options, folder, defaults, environment, workingDir, depth: 0, origins }
+  const whole = withoutIncludes(loadTogether(files, loading))
+  const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
+  const readTemplates: ComposeFile['readTemplates'] = (keepsTemplate) =>
+    hasTemplates ? loadTogether(files, { ...loading, origins: [], keepsTemplate }) : whole
   const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']
   const passedOver = isPassedOver
     ? ["only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with -c"]
     : []
   const warnings = [...notes, ...passedOver, ...listVariableWarnings(origins, options)]
-  return { folder: { ...folder, workingDir }, tree: whole, environment, stackVariables, origins, warnings }
+  return {
+    folder: { ...folder, workingDir },
+    tree: whole,
+    environment,
+    stackVariables,
+    shell,
+    defaults,
+    readTemplates,
+    origins,
+    warnings,
+  }
+}
+
+/** Reads each file once. It may be a pipe, or change meanwhile. */
+export function withMemory(folder: ComposeFolder): ComposeFolder {
+  const contents = new Map<string, Uint8Array | undefined>()
+  const read = (path: string): Uint8Array | undefined => {
+    if (!contents.has(path)) contents.set(path, folder.read(path))
+    return contents.get(path)
+  }
+  return { ...folder, read }
 }
 
 /** Returns a project that a program has put together. It has no files and no variables. */
 export function toComposeFile(whole: Tree): ComposeFile {
   const folder = { workingDir: '/', home: '/', read: () => undefined }
-  return { folder, tree: whole, environment: {}, stackVariables: {}, origins: [], warnings: [] }
+  return {
+    folder,
+    tree: whole,
+    environment: {},
+    stackVariables: {},
+    shell: {},
+    defaults: new Map(),
+    readTemplates: () => whole,
+    origins: [],
+    warnings: [],
+  }
 }
 
 function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOptions): readonly string[] {
@@ -84,14 +128,18 @@ function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOp
  * @param paths by default `.env` in `workingDir`, if it exists
  */
 function withEnvFiles(
-  { folder, environment }: DocumentOptions,
+  { folder, environment, defaults }: Pick<Loading, 'folder' | 'environment' | 'defaults'>,
   workingDir: string,
   paths?: readonly string[],
 ): Environment {
   const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => folder.read(path) !== undefined)
   const fromFiles: Record<string, string> = {}
-  for (const path of files)
-    Object.assign(fromFiles, parseEnvFile(readText(folder, path), path, { ...fromFiles, ...environment }))
+  const lookup = (name: string): string | undefined => valueOf(environment, name) ?? valueOf(fromFiles, name)
+  for (const path of files) {
+    const lines = parseEnvLines(readText(folder, path), path)
+    defaults.set(path, lines)
+    Object.assign(fromFiles, Object.fromEntries(expandLines(lines, lookup, {})))
+  }
   return { ...fromFiles, ...environment }
 }
 
@@ -100,6 +148,7 @@ interface Loading extends ComposeLoadOptions {
   readonly depth: number
   /** Collects the files that are read. */
   readonly origins: Origin[]
+  readonly defaults: Map<string, readonly EnvLine[]>
 }
 
 function read(file: string, loading: Loading): ComposeDocument {

@@ -2,28 +2,31 @@
  * Converts a compose file to its long form, as `docker stack config` prints it. Short forms are expanded, keys are in
  * Docker's order, and empty values are omitted. Follows docker/cli, cli/compose/types.
  */
+import { stringify } from 'yaml'
 import { resolvePath } from '../base/clean-path.ts'
-import { splitWords } from '../syntax/words.ts'
 import { formatDuration } from '../base/units.ts'
+import { splitCommand } from './commands.ts'
 import type { ComposeFolder } from './files.ts'
+import { escapeDollars, interpolateTree } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { parseHosts, parsePairs } from './merge.ts'
+import { listed, parseHosts, parsePairs } from './merge.ts'
 import { hostPath, toLongVolume } from './mounts.ts'
 import { isRecord } from './schema.ts'
 import { shortPort } from './service.ts'
 import { parseBool, parseBytes, durationOf, given, parseLabels, parseList, tree, type Tree } from './values.ts'
-import { readVariables } from './variables.ts'
+import { EnvFiles } from './variables/env-files.ts'
 
 type Change = (value: unknown, place: string) => unknown
 
-/** Returns the long form of a compose file. */
+/** Returns the long form of a compose file. Each `$` is doubled, so that the result means the same when it is read again. */
 export function longForm(project: ComposeFile): Tree {
   const { tree: whole, folder } = project
+  const envFiles = new EnvFiles(project, new Map())
   const file: Change = (value) => resolvePath(folder.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
       name,
-      serviceForm(withVariables(`services.${name}`, tree(service), project), `services.${name}`, folder),
+      serviceForm(withVariables(`services.${name}`, tree(service), envFiles), `services.${name}`, folder),
     ]),
   )
   const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
@@ -38,7 +41,7 @@ export function longForm(project: ComposeFile): Tree {
             ),
           ]),
         )
-  return given({
+  const form = given({
     version: whole['version'],
     services,
     networks: resources(
@@ -50,7 +53,13 @@ export function longForm(project: ComposeFile): Tree {
     secrets: resources('secrets', PAYLOAD, { file }),
     configs: resources('configs', PAYLOAD, { file }),
   })
+  return tree(interpolateTree(form, escapeDollars))
 }
+
+/** Quotes each text that a reader of YAML 1.1 or 1.2 would take for something else. */
+export const formatYaml = (value: Tree): string => stringify(value, { version: '1.1', compat: 'core' })
+
+export const formatLongForm = (project: ComposeFile): string => formatYaml(longForm(project))
 
 const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
 
@@ -65,16 +74,16 @@ function withExternal(name: string, value: Tree): Tree {
 }
 
 /** Merges all variables of a service into its `environment`, including those of `env_file`. */
-function withVariables(place: string, service: Tree, project: ComposeFile): Tree {
+function withVariables(place: string, service: Tree, envFiles: EnvFiles): Tree {
   if (service['environment'] === undefined && service['env_file'] === undefined) return service
-  return { ...service, environment: Object.fromEntries(readVariables(place, service, project)) }
+  return { ...service, environment: Object.fromEntries(envFiles.readEnvironment(place, service)) }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
   Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
 const labels: Change = (value) => Object.fromEntries(sortedEntries(parseLabels(value)))
 const pairs: Change = (value) => Object.fromEntries(sortedEntries(parsePairs(value)))
-const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitWords(String(value), 'command'))
+const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitCommand(String(value)).words)
 const list: Change = (value) => parseList(value)
 const bytes: Change = (value, place) => String(parseBytes(place, value))
 const duration: Change = (value, place) => formatDuration(durationOf(place, value) ?? 0)
@@ -179,7 +188,7 @@ function serviceForm(service: Tree, place: string, folder: ComposeFolder): unkno
     dns: list,
     dns_search: list,
     tmpfs: list,
-    env_file: list,
+    env_file: (value) => listed(value),
     extra_hosts: parseHosts,
     healthcheck: part(['test', 'timeout', 'interval', 'retries', 'start_period', 'start_interval', 'disable'], {
       test: (value) => (Array.isArray(value) ? (value as unknown[]) : ['CMD-SHELL', String(value)]),

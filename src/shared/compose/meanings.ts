@@ -131,8 +131,9 @@ const platform: Meaning = (service) => {
   }
 }
 
-/** Returns whether earlier versions read a value like this: they rounded large integers, and left `1_000` as it is. */
+/** Returns whether earlier versions read a value like this: they rounded large numbers, and left `1_000` as it is. */
 function isEarlierReading(value: string, running: string): boolean {
+  if (value !== running && /^-?Infinity$/.test(running)) return Number(value) === Number(running)
   if (value === running || !/^-?\d+$/.test(value)) return false
   const isRounded = !Number.isSafeInteger(Number(value)) && running === String(Number(value))
   return isRounded || (/_|^0b/.test(running) && Number(running.replaceAll('_', '')) === Number(value))

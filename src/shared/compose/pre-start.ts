@@ -1,4 +1,5 @@
 /** Converts the steps of `pre_start` to jobs. Follows compose-spec, 05-services.md. */
+import { fitKey } from '../base/fit-name.ts'
 import { isSameImage } from './builds.ts'
 import { splitCommand } from './commands.ts'
 import { listed, parsePairs } from './merge.ts'
@@ -15,7 +16,12 @@ const INHERITED = `volumes secrets configs env_file dns dns_search dns_opt extra
  * @param service with the image that it gets in the release
  * @param writtenImage its `image` in the file
  */
-export function toSteps(name: string, service: Tree, writtenImage: unknown): readonly (readonly [string, Tree])[] {
+export function toSteps(
+  stack: string,
+  name: string,
+  service: Tree,
+  writtenImage: unknown,
+): readonly (readonly [string, Tree])[] {
   const { placement, resources } = tree(service['deploy'])
   // The service's names must not lead to a step.
   const networks = Object.entries(networksOf(service)).map(([key, each]) => [key, { ...tree(each), aliases: [] }])
@@ -39,6 +45,6 @@ export function toSteps(name: string, service: Tree, writtenImage: unknown): rea
         resources: { limits: tree(resources)['limits'] },
       },
     }
-    return [`${name}-pre-start-${index + 1}`, step]
+    return [fitKey(stack, `${name}-pre-start-${index + 1}`), step]
   })
 }

@@ -13,6 +13,7 @@ import type {
   ReleaseService,
   ReleaseSource,
 } from '../api-types/releases.ts'
+import { DOT_ENV } from '../api-types/stack-variables.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
 import { findImage, warnOfPrivateFiles, type ServiceImage } from './builds.ts'
 import type { Upload } from './build-contexts.ts'
@@ -28,12 +29,14 @@ import { NETWORK_MEANINGS, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { toServicePaths, type ServicePaths } from './project-paths.ts'
-import { routes } from './routes.ts'
+import { routes, warnOfOwnProxy } from './routes.ts'
 import { toRunningService, type RunningService, type RunningStack } from './running.ts'
 import { PATCH_KEY, withPatch } from './spec-patch.ts'
 import { isEnabled, toStack, type Stack } from './stack.ts'
 import { checkService } from './unsupported.ts'
 import { given, tree, type Tree } from './values.ts'
+import { EnvFiles } from './variables/env-files.ts'
+import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
 
 export type { Upload }
@@ -55,9 +58,13 @@ export interface ReleaseInput {
   readonly keepsMissingFiles?: boolean
   /** With `keepsMissingFiles`: returns the Dockerfile with which a service, such as `shop_web`, was last built. */
   readonly findEarlierDockerfile?: Conversion['findEarlierDockerfile']
+  /** Says whether the env file at an absolute path is not in git. By default, all are in git. */
+  readonly isLocal?: (path: string) => boolean
+  /** How `essaim stack env set` names the variables, such as `--previews shop`. Default: the stack. */
+  readonly variablesOf?: string
 }
 
-export interface ProjectRelease {
+export interface ProjectRelease extends Pick<RecordedVariables, 'localValues'> {
   /** Its `Context` fields hold the `id` of an upload. */
   readonly request: ReleaseRequest
   readonly uploads: readonly Upload[]
@@ -77,21 +84,28 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
   const conversion = createConversion(file, input, findings)
   checkProjectName(conversion, findings)
   try {
-    const { request, uploads, warnings } = convert(conversion, input.running)
+    const { request, uploads, warnings, localValues } = convert(conversion, input)
     if (findings.refusals.size === 0)
       return {
         request,
         uploads,
+        localValues,
         warnings: [...new Set([...findings.warnings, ...warnings])],
         questions: findings.questions,
         checks: [...findings.checks.values()],
       }
   } catch (error) {
     if (!(error instanceof EssaimError)) throw error
-    const { place } = error.facts
-    findings.refusals.add(typeof place === 'string' ? `${locate(file, place)}: ${error.message}` : error.message)
+    const { place, envFile } = error.facts
+    const text = error.message + (typeof envFile === 'string' ? adviseToStore(input, envFile) : '')
+    findings.refusals.add(typeof place === 'string' ? `${locate(file, place)}: ${text}` : text)
   }
   throw invalidArgument('compose-file', [...findings.refusals].join('\n'))
+}
+
+function adviseToStore({ stack, variablesOf = stack }: ReleaseInput, envFile: string): string {
+  const scope = envFile === DOT_ENV ? '' : ` --for ${envFile}`
+  return `; keep its variables in the cluster, with "essaim stack env set ${variablesOf}${scope} NAME=value"`
 }
 
 /** Replaces the id of each upload by the digest that the cluster knows it by. */
@@ -189,18 +203,22 @@ function prepare(conversion: Conversion, name: string, written: Tree): Prepared 
   const paths = toServicePaths(conversion, name)
   const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
-  const steps = toSteps(name, service, written['image'])
+  const steps = toSteps(conversion.stack, name, service, written['image'])
   for (const [step] of steps)
     if (conversion.services.has(step))
       conversion.refuse(`services.${step}`, `a step of ${name} has this name; rename it`)
   return { ...image, ...paths, name, service, steps }
 }
 
-function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRelease, 'questions' | 'checks'> {
+function convert(
+  conversion: Conversion,
+  { running, variablesOf, isLocal = () => false }: ReleaseInput,
+): Omit<ProjectRelease, 'questions' | 'checks'> {
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
   const prepared = [...services].map(([name, service]) => prepare(conversion, name, service))
   warnOfPrivateFiles(conversion, prepared)
+  warnOfOwnProxy(conversion, prepared)
   const rewritten = prepared.flatMap(({ name, service, steps }) => [[name, service] as const, ...steps])
   const newVolumes = prepared.flatMap((each) => each.newVolumes).map((key) => [key, null] as const)
   const whole = {
@@ -211,14 +229,17 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
     networks: toClusterNetworks(conversion, running.networks),
     volumes: { ...Object.fromEntries(newVolumes), ...tree(file.tree['volumes']) },
   }
-  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles })
+  const envFiles = new EnvFiles(file, services, { usage: running.variableUsage, running: conversion.running })
+  const stack = toStack({ ...file, tree: whole }, { namespace, keepsMissingFiles, envFiles })
   checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ uploads: ofBuild = [], shipped }) => [
     ...ofBuild,
     ...shipped.map(([, each]) => each),
   ])
+  const sorted = prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1))
+  const converted = sorted.map((each) => [each.name, toService(conversion, stack, each)] as const)
   const request = {
-    Services: prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map((each) => toService(conversion, stack, each)),
+    Services: converted.map(([, service]) => service),
     Networks: stack.networks.map(({ name, external, request }) => ({
       Name: name,
       External: external,
@@ -228,7 +249,14 @@ function convert(conversion: Conversion, running: RunningStack): Omit<ProjectRel
     Configs: stack.configs.map(toFile),
     Sources: listSources(file),
   }
-  return { request, uploads: [...new Map(uploads.map((each) => [each.id, each])).values()], warnings: stack.warnings }
+  const specs = new Map(converted.map(([name, { Spec }]) => [name, Spec]))
+  const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal, specs, request })
+  return {
+    request: { ...request, Variables: record },
+    localValues,
+    uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
+    warnings: [...stack.warnings, ...envFiles.listWarnings(variablesOf ?? namespace)],
+  }
 }
 
 function checkCycles({ stack: namespace, refuse }: Conversion, { dependencies }: Stack): void {

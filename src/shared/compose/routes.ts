@@ -1,10 +1,19 @@
 /** With Compose, Traefik reads the labels of containers. In a cluster, routes come from the labels of services. */
+import { resolvePath } from '../base/clean-path.ts'
+import type { ServiceImage } from './builds.ts'
+import type { Conversion } from './conversion.ts'
+import { relative } from './files.ts'
 import { isSame, withDeploy, type Meaning } from './meanings.ts'
 import { listed } from './merge.ts'
+import { toLongVolume } from './mounts.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 
 type Label = readonly [key: string, value: string]
 
+const TRAEFIK_IMAGE = /(^|\/)traefik(:|@|$)/
+const FROM_TRAEFIK = /^FROM[ \t]+(--\S+[ \t]+)*(\S*\/)?traefik([:@\s]|$)/im
+const COPIED_FILE = /^(?:COPY|ADD)[ \t]+(?:--\S+[ \t]+)*(\S+)/gim
+const SETTINGS_FILE = /\.(ya?ml|toml)$/
 const PORT_LABEL = /^traefik\.(.*\.)?(port|server\.url)$/i
 
 /** The cluster adds `essaim.http.confined` to the services of deployers. */
@@ -18,7 +27,7 @@ export const routes: Meaning = (service, name, { services, stack }) => {
   const wanted = routingOf(service['labels'])
   const labels = tree(service['deploy'])['labels']
   // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
-  const hasOwnProxy = [...services.values()].some(({ image }) => /(^|\/)traefik(:|@|$)/.test(parseText(image) ?? ''))
+  const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
   const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
   if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
   const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
@@ -58,4 +67,31 @@ export function findPortLabel(
   const [named = defaultName] = labels.flatMap(([key]) => /^traefik\.http\.services\.([^.]+)/i.exec(key)?.[1] ?? [])
   const lowest = Math.min(...exposed.map((port) => parseInt(port, 10)))
   return [[`traefik.http.services.${named.replaceAll('.', '-')}.loadbalancer.server.port`, String(lowest)]]
+}
+
+/** Tells a project that brings a Traefik how to do without. One that runs with it has made its choice. */
+export function warnOfOwnProxy(
+  { services, running, file, warn }: Conversion,
+  images: readonly (ServiceImage & { readonly name: string })[],
+): void {
+  const { workingDir } = file.folder
+  for (const { name, image = '', build, uploads } of images) {
+    const dockerfile = build?.Dockerfile ?? ''
+    if (running.has(name) || !(TRAEFIK_IMAGE.test(image) || FROM_TRAEFIK.test(dockerfile))) continue
+    const { volumes, command, labels } = services.get(name) ?? {}
+    const upload = uploads?.find(({ id }) => id === build?.Context)
+    const copied = [...dockerfile.matchAll(COPIED_FILE)].map(([, path = '']) =>
+      resolvePath(upload?.path ?? workingDir, path),
+    )
+    const mounted = listed(volumes).map((entry) => resolvePath(workingDir, String(toLongVolume(entry)['source'])))
+    const settings = [...copied, ...mounted].filter((path) => SETTINGS_FILE.test(path))
+    const declaring = file.origins.filter(({ document }) => name in tree(document.tree['services']))
+    const hasInlineSettings = command !== undefined || labels !== undefined || settings.length === 0
+    const paths = [...settings, ...(hasInlineSettings ? declaring.flatMap(({ document }) => document.path ?? []) : [])]
+    const files = paths.map((path) => relative(workingDir, path)).join(' ') || 'FILE'
+    warn(
+      `services.${name}`,
+      `the cluster has its own proxy, which reads Traefik's labels. Let an admin run "essaim http import ${files}" and "essaim http enable", and then remove the service ${name}`,
+    )
+  }
 }

@@ -1,5 +1,6 @@
 /** What a stack has in the cluster. A file keeps the meaning with which its services run. */
 import type { StackSpecs } from '../api-types/releases.ts'
+import type { VariableUsage } from '../api-types/stack-variables.ts'
 import { listed } from './merge.ts'
 import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 
@@ -15,6 +16,7 @@ export interface RunningStack {
   readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
+  readonly variableUsage?: VariableUsage | undefined
 }
 
 export const toRunningStack = ({
@@ -23,12 +25,14 @@ export const toRunningStack = ({
   Volumes,
   Networks,
   WholeContexts,
+  VariableUsage,
 }: StackSpecs): RunningStack => ({
   specs: Specs,
   earlierSpecs: EarlierSpecs,
   volumes: Volumes,
   networks: Networks,
   wholeContexts: WholeContexts,
+  variableUsage: VariableUsage,
 })
 
 export const NOTHING_RUNS: RunningStack = { specs: [], earlierSpecs: [], volumes: [], networks: [] }

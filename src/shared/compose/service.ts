@@ -9,7 +9,6 @@ import { toHostIp, parseServicePort } from '../syntax/ports.ts'
 import { splitWords } from '../syntax/words.ts'
 import { hostEntry } from '../syntax/entries.ts'
 import type { PortConfigObject } from '../syntax/ports.ts'
-import type { ComposeFile } from './load.ts'
 import { parseHosts } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
 import { errorAt } from './errors.ts'
@@ -30,10 +29,11 @@ import {
   tree,
   type Tree,
 } from './values.ts'
-import { readVariables } from './variables.ts'
+import type { EnvFiles } from './variables/env-files.ts'
+import { formatEntry } from './variables/expand.ts'
 
 export interface ServiceContext extends MountContext {
-  readonly file: ComposeFile
+  readonly envFiles: EnvFiles
   readonly networks: ReadonlyMap<string, StackNetwork>
   readonly secrets: ReadonlyMap<string, StackFile>
   readonly configs: ReadonlyMap<string, StackFile>
@@ -141,19 +141,9 @@ const credentials = (value: Tree): Record<string, unknown> | undefined =>
 
 /** Returns the variables sorted by name. A name without a value removes the image's variable. */
 function environment(place: string, service: Tree, context: ServiceContext): readonly string[] | undefined {
-  const variables = readVariables(place, service, context.file, context.warn)
-  return variables.size === 0
-    ? undefined
-    : [...variables].map(([name, value]) => (value === null ? name : `${name}=${escapeTemplate(value)}`)).sort()
+  const variables = context.envFiles.readEnvironment(place, service, context.warn)
+  return variables.size === 0 ? undefined : [...variables].map(([name, value]) => formatEntry(name, value)).sort()
 }
-
-/** A placeholder of Swarm, or the escape for braces. */
-const FOR_SWARM =
-  /\.(Service\.(ID|Name|Labels)|Node\.(ID|Hostname|Platform)|Task\.(ID|Name|Slot))\b|\{\{(- )? ?(["`]|\/\*)/
-
-/** For Compose, `{{` is text, such as a template for the program. The cluster would take it for a template of its own. */
-export const escapeTemplate = (value: string): string =>
-  FOR_SWARM.test(value) ? value : value.replaceAll(/\{\{+/g, '{{"$&"}}')
 
 function health(place: string, value: unknown): Record<string, unknown> | undefined {
   if (value === undefined || value === null) return undefined
@@ -314,7 +304,7 @@ function restartPolicy(place: string, service: Tree, policy: unknown): Record<st
       Window: durationOf(`${place}.deploy.restart_policy.window`, policy['window']),
     })
   }
-  const restart = parseText(service['restart'])
+  const restart = parseText(service['restart']) || undefined
   const [, condition, attempts] = /^(always|unless-stopped|no|on-failure(?::(\d+))?)$/.exec(restart ?? 'no') ?? []
   if (condition === undefined)
     throw errorAt(

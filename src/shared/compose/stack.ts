@@ -10,6 +10,7 @@ import { errorAt } from './errors.ts'
 import { serviceSpec } from './service.ts'
 import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
+import { EnvFiles } from './variables/env-files.ts'
 
 /** An entry of `depends_on`. */
 export interface Dependency {
@@ -37,6 +38,8 @@ interface ConvertOptions {
   readonly namespace: string
   /** Whether a secret or config whose file is missing has no `data`, instead of being an error. */
   readonly keepsMissingFiles?: boolean
+  /** Those of the project before its services were rewritten. */
+  readonly envFiles?: EnvFiles
 }
 
 export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
@@ -61,7 +64,7 @@ export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const networks = stackNetworks(compose, services, options)
   const context = {
     namespace: options.namespace,
-    file,
+    envFiles: options.envFiles ?? new EnvFiles(file, new Map()),
     folder: file.folder,
     networks,
     secrets,

@@ -70,8 +70,9 @@ export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: Pro
   const afterStartMs = (finding.sinceMs || nowMs) - (meta?.createdAtMs ?? 0)
   if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + SUSPECT_FOR_MS) return finding
   const name = `Release ${number}${user && ` by ${user}`}`
+  const flag = origin === ReleaseOrigin.VARIABLES ? ' --old-variables' : ''
   return {
     ...finding,
-    advice: `${finding.advice}. ${name} came shortly before; "essaim stack rollback ${stack}" takes it back`,
+    advice: `${finding.advice}. ${name} came shortly before; "essaim stack rollback${flag} ${stack}" takes it back`,
   }
 }

@@ -29,6 +29,8 @@ const MAX_SUBJECT_LENGTH = 100
 /** These errors say nothing about the commit. */
 const PASSING = ['unavailable', 'deadline-exceeded', 'canceled', 'internal']
 const PASSING_CODES = ['git-missing', 'git-changed', 'release-in-progress', 'private-address']
+/** A registry may be down or limit its requests, or a CI job has yet to push the image. */
+const REGISTRY_CODES = ['image-unavailable', 'registry-refused']
 
 /**
  * Returns undefined if the commit has become a release. Otherwise returns the branch as the store should have it.
@@ -45,16 +47,26 @@ export async function deployBranch(
   const owner = isPreview ? source.id + PREVIEW_VARIABLES : source.id
   const { values: variables } = await parts.control.getStackVariables({ stack: owner, set: {}, remove: [] }, signal)
   const secrets = [...Object.values(variables), source.token]
-  const handled = { ...branch, commit: branch.head, subject: '', error: '', warnings: [] as readonly string[] }
+  const handled = {
+    ...branch,
+    commit: branch.head,
+    subject: '',
+    error: '',
+    isRetried: undefined,
+    warnings: [] as readonly string[],
+  }
   try {
     const folder = join(call.folder, 'checkout')
-    const { commit, subject, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch.name)
+    const { commit, subject, author, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch.name)
     Object.assign(handled, { commit, subject: toText(subject, MAX_SUBJECT_LENGTH, []) })
-    if (commit === branch.commit) return branch
+    if (commit === branch.commit && branch.isRetried !== true) return branch
     const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
     const specs = await releases.readSpecs()
     const objectsFile = join(call.folder, 'objects')
-    const preview = isPreview && source.previews ? { ...source.previews, label: branch.label } : undefined
+    const otherLabels = source.branches
+      .filter(({ stack, label }) => stack !== '' && label !== branch.label)
+      .map(({ label }) => label)
+    const preview = isPreview && source.previews ? { ...source.previews, label: branch.label, otherLabels } : undefined
     const order = { folder, objectsFile, submodules, files: source.files, stack: branch.stack, owner: source.id }
     const project = await readProject(
       parts,
@@ -66,19 +78,27 @@ export async function deployBranch(
     const local = new LocalTrees(deserialize(await readFile(objectsFile)) as LocalObjects)
     const upload = { stack: branch.stack, author: releases.author, signal }
     for (const each of project.trees) await sendTree(local, (pack) => parts.upload({ ...upload, tree: each }, pack))
-    const request = { ...withLogins(source, project.request), ...toOptions(source, branch, specs), Commit: commit }
+    const request = {
+      ...withLogins(source, project.request),
+      ...toOptions(source, branch, specs),
+      Commit: commit,
+      CommitSubject: handled.subject,
+      CommitAuthor: author,
+    }
     const { digest, url } = project
     await releases.create(request, { stack: source.id, revision: source.revision, branch: { ...handled, digest, url } })
     return undefined
   } catch (error) {
     signal.throwIfAborted()
-    if (!isFinal(error, isPreview)) throw error
+    if (!isRefusal(error, isPreview)) throw error
+    const mayPass = PASSING.includes(error.class) || REGISTRY_CODES.includes(error.code)
     const lines = explain(error)
       .split('\n')
       .map((line) => toText(line, MAX_ERROR_LENGTH, secrets))
     return {
       ...handled,
       outcome: 'refused',
+      isRetried: mayPass || undefined,
       digest: '',
       error: lines.join('\n').slice(0, MAX_ERROR_LENGTH).toWellFormed(),
     }
@@ -86,7 +106,7 @@ export async function deployBranch(
 }
 
 /** The repository has just answered. If a preview's commit fails for any reason, that must not be a problem of its stack. */
-function isFinal(error: unknown, isPreview: boolean): error is EssaimError {
+function isRefusal(error: unknown, isPreview: boolean): error is EssaimError {
   if (!(error instanceof EssaimError) || PASSING_CODES.includes(error.code)) return false
   return isPreview || !PASSING.includes(error.class)
 }

@@ -23,6 +23,8 @@ const SSH_SPACING_MS = 25_000
 const SSH_EACH_MINUTE = 10
 /** While a release that somebody else has started is in progress, and after a failed call to the manager. */
 const RETRY_MS = 2_000
+/** The pause before a refused commit is tried again doubles up to this. */
+const MAX_REFUSAL_PAUSE_MS = 3_600_000
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
 const CHECKOUTS_AT_ONCE = 2
 const POLLS_AT_ONCE = 4
@@ -89,6 +91,8 @@ class Follower {
   #isReadable = false
   /** After a failure, these branches and the commit statuses wait for the next poll. */
   readonly #postponed = new Set<string>()
+  /** When each branch was last tried, and the pause until a refusal that may pass is tried again. */
+  readonly #attempts = new Map<string, { readonly atMs: number; readonly pauseMs: number }>()
   #isForgeDown = false
   #isWaiting = false
 
@@ -135,12 +139,26 @@ class Follower {
     if (unreported && source.token !== '' && !this.#isForgeDown) return this.#report(source, unreported, signal)
     // They come before the next poll, so that a webhook that never pauses cannot keep them waiting.
     for (const branch of branches.filter(({ name }) => !this.#postponed.has(name))) {
-      if (branch.head === branch.commit || branch.outcome === 'running') continue
+      if (!this.#isDue(branch)) continue
       if (await this.#isBusy(branch, signal)) this.#isWaiting = true
       else return this.#deploy(source, branch, signal)
     }
     if (source.pollRequests !== this.#pollRequests || this.#parts.clock.monotonicMs() >= this.#nextPollMs)
       await this.#poll(source, signal)
+  }
+
+  #isDue({ name, head, commit, outcome, isRetried }: GitBranch): boolean {
+    if (head !== commit) return outcome !== 'running'
+    const { atMs = -Infinity, pauseMs = 0 } = this.#attempts.get(name) ?? {}
+    return isRetried === true && this.#parts.clock.monotonicMs() >= atMs + pauseMs
+  }
+
+  #noteAttempt({ branches }: GitSource, { name, head, commit }: GitBranch): void {
+    for (const known of this.#attempts.keys())
+      if (branches.every((each) => each.name !== known)) this.#attempts.delete(known)
+    const lastMs = head === commit ? this.#attempts.get(name)?.pauseMs : undefined
+    const pauseMs = lastMs === undefined ? POLL_MS / 2 : Math.min(MAX_REFUSAL_PAUSE_MS, lastMs * 2)
+    this.#attempts.set(name, { atMs: this.#parts.clock.monotonicMs(), pauseMs })
   }
 
   async #isBusy({ stack }: GitBranch, signal: AbortSignal): Promise<boolean> {
@@ -188,6 +206,7 @@ class Follower {
         result = toFailure(source, error)
       }
     }
+    this.#noteAttempt(source, branch)
     await this.#record(source, { result, hostKey: '' }, signal)
   }
 

@@ -23,6 +23,7 @@ export interface RepositoryCall {
 export interface Checkout {
   readonly commit: string
   readonly subject: string
+  readonly author: string
   /** Their folders are empty. */
   readonly submodules: readonly string[]
 }
@@ -203,11 +204,13 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
       throw maxFileBytes < MAX_COMMIT_BYTES ? noRoom() : invalidArgument('bad-commit', TOO_LARGE)
     })
     try {
-      const [commit = '', subject = ''] = (await git('log', '-1', '--format=%H%n%s', 'FETCH_HEAD', '--')).split('\n')
+      const [commit = '', author = '', subject = ''] = (
+        await git('log', '-1', '--format=%H%n%an%n%s', 'FETCH_HEAD', '--')
+      ).split('\n')
       const { bytes, submodules } = survey(await git('ls-tree', '-r', '-t', '-l', '-z', commit))
       if (bytes > roomBytes() / 2) throw noRoom()
       await git('read-tree', '--reset', '-u', commit)
-      return { commit, subject, submodules }
+      return { commit, subject, author, submodules }
     } catch (error) {
       // These steps need no network, so they would fail again.
       if (!hasCode(error, 'git-failed')) throw error

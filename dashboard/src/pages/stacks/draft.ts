@@ -106,6 +106,7 @@ function convert(draft: Draft, { running, variables, release }: Basis): ProjectR
     stack: draft.name || 'stack',
     running,
     keepsMissingFiles: running.specs.length > 0,
+    isLocal: () => true,
     findEarlierDockerfile: (name) => findEarlierBuild(release, name)?.Dockerfile,
   })
   const Services = result.request.Services.map((service) => withEarlierFiles(service, release))

@@ -33,6 +33,7 @@ import { Diagram } from './diagram.tsx'
 import { ConnectDialog, Repository } from './git.tsx'
 import { createGraph } from './graph.ts'
 import { ReleaseNotice, Releases } from './releases.tsx'
+import { Variables } from './variables.tsx'
 import './stacks.css'
 
 const PARENTS = [['Stacks', href('stacks')]] as const
@@ -161,12 +162,18 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
       {!showsReleases && <ReleaseNotice stack={name} />}
       <Tabs
-        tabs={{ '': 'Parts', releases: 'Releases', git: 'Git', ...(useMay('deployer', name) && { deploy: 'Deploy' }) }}
+        tabs={{
+          '': 'Parts',
+          releases: 'Releases',
+          git: 'Git',
+          ...(useMay('deployer', name) && { variables: 'Variables', deploy: 'Deploy' }),
+        }}
       />
       {showsReleases && <Releases stack={name} />}
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}
-      {!showsReleases && tab !== 'git' && !deploys && <Loaded live={live}>{showParts}</Loaded>}
+      {tab === 'variables' && <Variables stack={name} />}
+      {!showsReleases && tab !== 'git' && tab !== 'variables' && !deploys && <Loaded live={live}>{showParts}</Loaded>}
     </Page>
   )
 }

@@ -1,6 +1,11 @@
 /** The releases of a stack: what is happening now, what each one has changed, and the way back. */
 import { useState } from 'preact/hooks'
-import { describeStep, formatUser, summarizeChanges } from '../../../../src/shared/api-types/release-texts.ts'
+import {
+  describeStep,
+  formatSubject,
+  formatUser,
+  summarizeChanges,
+} from '../../../../src/shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseStep } from '../../../../src/shared/api-types/releases.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
@@ -29,6 +34,15 @@ const STEP_TONES: Readonly<Record<ReleaseStep['State'], ui.Tone>> = {
 
 const linkTo = ({ Stack, Number }: Release): string => href('stacks', Stack, { tab: 'releases', release: Number })
 
+function Commit({ release }: { readonly release: Release }) {
+  if (release.Commit === undefined) return null
+  return (
+    <span>
+      <code>{release.Commit.replace(/(?<=^\w{8})\w+/, '')}</code> {formatSubject(release)}
+    </span>
+  )
+}
+
 function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
   const current = all.find(({ State }) => State === 'complete')
   const showAction = (release: Release) =>
@@ -52,7 +66,7 @@ function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
     {
       title: 'Commit',
       wideOnly: true,
-      cell: ({ Commit }) => Commit && <code>{Commit.replace(/(?<=^\w{8})\w+/, '')}</code>,
+      cell: (release) => <Commit release={release} />,
     },
     { title: 'Changes', wideOnly: true, cell: summarizeChanges },
     { title: '', cell: showAction },
@@ -117,6 +131,7 @@ function Details({ release, all }: { readonly release: Release; readonly all: re
         Started <ui.Ago at={CreatedAt} />
         {User && ` by ${User}`}
       </span>
+      <Commit release={release} />
     </span>
   )
   const cancel = State === 'running' && (
@@ -214,11 +229,19 @@ function Dialogs({ stack, running }: { readonly stack: string; readonly running:
 
 function RollbackDialog({ stack, target }: { readonly stack: string; readonly target: string }) {
   const [withData, setWithData] = useState(false)
+  const [withVariables, setWithVariables] = useState(false)
+  const flags = [...(withData ? ['--data'] : []), ...(withVariables ? ['--old-variables'] : [])]
   const choice = (
-    <label class="row deploy-prune">
-      <input type="checkbox" checked={withData} onChange={() => setWithData(!withData)} />
-      Take the data back too
-    </label>
+    <>
+      <label class="row deploy-prune">
+        <input type="checkbox" checked={withData} onChange={() => setWithData(!withData)} />
+        Take the data back too
+      </label>
+      <label class="row deploy-prune">
+        <input type="checkbox" checked={withVariables} onChange={() => setWithVariables(!withVariables)} />
+        Give the variables their old values
+      </label>
+    </>
   )
   return (
     <ReviewDialog
@@ -226,8 +249,11 @@ function RollbackDialog({ stack, target }: { readonly stack: string; readonly ta
       stack={stack}
       title={`Roll ${stack} back${target && ` to release ${target}`}`}
       confirm="Roll back"
-      command={['essaim', 'stack', 'rollback', ...(withData ? ['--data'] : []), stack, ...(target ? [target] : [])]}
-      propose={async () => ({ request: { RollbackTo: Number(target), Data: withData }, warnings: [] })}
+      command={['essaim', 'stack', 'rollback', ...flags, stack, ...(target ? [target] : [])]}
+      propose={async () => ({
+        request: { RollbackTo: Number(target), Data: withData, OldVariables: withVariables },
+        warnings: [],
+      })}
     />
   )
 }

@@ -2,7 +2,12 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
-import type { ReleasePlan, ReleaseRequest, RollbackRequest } from '../../../../src/shared/api-types/releases.ts'
+import type {
+  ApplyRequest,
+  ReleasePlan,
+  ReleaseRequest,
+  RollbackRequest,
+} from '../../../../src/shared/api-types/releases.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
@@ -10,7 +15,7 @@ import { ActionDialog, formatList, formatSentence, Loaded, Notice } from '../../
 import { Changes } from './changes.tsx'
 
 export interface Proposal {
-  readonly request: ReleaseRequest | RollbackRequest
+  readonly request: ReleaseRequest | RollbackRequest | ApplyRequest
   /** About the file; the plan has those about the cluster. */
   readonly warnings: readonly string[]
 }

@@ -6,14 +6,20 @@ import type { GitCommit } from '../../../../proto/gen/releases.ts'
 import { listKnownStacks } from '../../../shared/access/index.ts'
 import { MAX_BRANCHES } from '../../../shared/api-types/git.ts'
 import { conflict } from '../../../shared/base/errors.ts'
+import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { fitName } from '../../../shared/base/fit-name.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
+import { hostsOf, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import { declaredHttpServices } from '../../http-services.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { writeAccounts } from './previews.ts'
 import { judgeRelease } from './rights.ts'
 import { parseHostKey } from './settings.ts'
 
 const MAX_LABEL_LENGTH = 20
+/** Leaves room for the names of the preview's services, networks and secrets. */
+const MAX_PREVIEW_NAME_LENGTH = 45
 /** Of a release's plan. */
 const MAX_WARNINGS = 3
 const MAX_WARNING_LENGTH = 300
@@ -75,12 +81,26 @@ function chooseNames(
   const base = toHostLabel(name, previews?.pattern ?? '')
   const stacks = [...listKnownStacks(view), ...others.map(({ stack }) => stack)]
   const prefixes = stacks.map((stack) => `${stack.toLowerCase()}_`)
+  const hosts = listTakenHosts(view)
   for (let number = 1; ; number += 1) {
     const label = number === 1 ? base : `${base}-${number}`
-    const stack = `${id}-preview-${label}`
+    const stack = fitName(`${id}-preview-${label}`, MAX_PREVIEW_NAME_LENGTH)
     const isTaken = prefixes.some((prefix) => prefix.startsWith(`${stack.toLowerCase()}_`))
-    if (!isTaken) return { stack, label }
+    if (!isTaken && !hosts.has(toHost(previews, label))) return { stack, label }
   }
+}
+
+const toHost = (previews: GitSource['previews'], label: string): string => label + (previews?.domain.slice(1) ?? '')
+
+/** Several stacks can have their previews in one domain, and a preview can have several hosts. */
+function listTakenHosts(view: ReadView): ReadonlySet<string> {
+  const routers = sourcesOfServices(declaredHttpServices(view)).flatMap(({ declarations }) => declarations.routers)
+  const ofPreviews = [...view.list('gitSource')].flatMap((source) =>
+    source.branches
+      .filter((branch) => isPreview(source, branch) && !branch.removing)
+      .map(({ label }) => toHost(source.previews, label)),
+  )
+  return new Set([...routers.flatMap(({ terms }) => hostsOf(terms)), ...ofPreviews])
 }
 
 /** Returns `cafe-menu` for the branch `preview/Café_Menu` and the pattern `preview/*`. */
@@ -97,17 +117,24 @@ export function recordResult(view: WriteView, { stack, revision, result, hostKey
   if (stored?.revision !== revision || result === undefined) return
   // The first key that the server shows is pinned.
   const source = stored.hostKey === '' ? { ...stored, hostKey: parseHostKey(hostKey) ?? '' } : stored
-  writeSource(view, withResult(source, result, nowMs))
+  writeSource(view, withResult(view, source, result, nowMs))
 }
 
-function withResult(source: GitSource, result: NonNullable<GitResult['result']>, nowMs: number): GitSource {
+function withResult(
+  view: ReadView,
+  source: GitSource,
+  result: NonNullable<GitResult['result']>,
+  nowMs: number,
+): GitSource {
   switch (result.$case) {
     case 'error':
       return { ...source, error: result.value }
     case 'listing':
       return withListing(source, result.value)
-    case 'commit':
-      return withCommit(source, result.value, nowMs)
+    case 'commit': {
+      const knowsRetries = (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
+      return withCommit(source, knowsRetries ? result.value : { ...result.value, isRetried: undefined }, nowMs)
+    }
     case 'report': {
       const { branch, reported, error } = result.value
       return { ...withBranch(source, branch, { reported }), statusError: error }
@@ -120,7 +147,9 @@ function withListing(source: GitSource, listing: GitListing): GitSource {
   const known = source.branches.map((each) => {
     const head = heads.get(each.name) ?? ''
     const isNewPush = source.listed && head !== each.head
-    return { ...each, head, pushed: each.pushed || isNewPush }
+    // The answers were for the commit that is being tried again.
+    const confirmed = isNewPush && each.isRetried === true && each.commit !== '' ? [] : each.confirmed
+    return { ...each, head, confirmed, pushed: each.pushed || isNewPush }
   })
   const added = [...heads]
     .filter(([name]) => known.every((each) => each.name !== name))
@@ -133,10 +162,13 @@ function withListing(source: GitSource, listing: GitListing): GitSource {
 }
 
 function withCommit(source: GitSource, handled: GitBranch, handledAtMs: number): GitSource {
-  const { name, stack, commit, subject, outcome, error, warnings, release, digest, url } = handled
-  const isFollowed = source.branches.some((each) => each.name === name && each.stack === stack && !each.removing)
-  if (!isFollowed) return source
-  const fields = { commit, subject, outcome, error, handledAtMs, head: commit, confirmed: [] }
+  const { name, stack, commit, subject, outcome, error, warnings, release, digest, url, isRetried } = handled
+  const stored = source.branches.find((each) => each.name === name && each.stack === stack && !each.removing)
+  if (stored === undefined) return source
+  // Another attempt is no use of a preview, which must still expire.
+  if (isRetried === true && stored.commit === commit) return withBranch(source, name, { error, head: commit })
+  const confirmed = isRetried === true ? stored.confirmed : []
+  const fields = { commit, subject, outcome, error, handledAtMs, head: commit, confirmed, isRetried }
   if (outcome === 'unchanged') return withBranch(source, name, fields)
   if (outcome === 'running') return withBranch(source, name, { ...fields, warnings, digest, release, url })
   return withBranch(source, name, { ...fields, warnings, digest })
@@ -155,7 +187,7 @@ export function recordRelease(
 ): void {
   const source = view.get('gitSource', stack)
   const awaitsCommit = (stored: GitBranch): boolean =>
-    stored.stack === branch?.stack && stored.commit !== branch.commit && !stored.removing
+    stored.stack === branch?.stack && (stored.commit !== branch.commit || stored.isRetried === true) && !stored.removing
   if (source?.revision !== revision || branch === undefined || !source.branches.some(awaitsCommit))
     throw conflict('git-changed', `the repository of ${stack} has other settings by now`)
   judgeRelease(view, source, branch.stack)

@@ -1,4 +1,5 @@
 /** Says how a stack stands with its repository, for the Engine API and for `essaim status`. */
+import { ReleaseOrigin } from '../../../../proto/gen/objects.ts'
 import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { CommitOutcome, FollowedBranch, StackGit } from '../../../shared/api-types/git.ts'
@@ -84,6 +85,14 @@ function findDrift(view: ReadView, { id, branches }: GitSource): readonly string
     return [...new Set(names)].filter((name) => name !== '' && current.get(name)?.imageUpdate === undefined).sort()
   }
   const left = new Map(contentOf(view, release).services.map((entry) => [entry.name, specLeftBy(release, entry)]))
+  // New values of variables are what the same commit would give now.
+  const applied = releases.filter((each) => each.number > number && each.origin === ReleaseOrigin.VARIABLES)
+  for (const each of applied.toReversed()) {
+    const changed = contentOf(view, each).services.filter(
+      ({ name, before }) => before && isSameVersion(before, left.get(name)),
+    )
+    for (const entry of changed) left.set(entry.name, specLeftBy(each, entry))
+  }
   const names = new Set([...left.keys(), ...current.keys()])
   return [...names].filter((name) => hasDrifted(current.get(name), left.get(name))).sort()
 }

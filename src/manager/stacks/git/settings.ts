@@ -37,7 +37,7 @@ const MIN_MEMORY_BYTES = 16 << 20
 const MAX_PREVIEWS = 50
 /** Each change of the source matches its branches again, in a transaction. */
 const MAX_PATTERN_LENGTH = 64
-/** Names of services have 63 characters. A preview adds up to 32 to that of its stack. */
+/** The name of a preview begins with that of its stack, and must leave room for those of its services. */
 const MAX_STACK_LENGTH = 24
 const HOST_KEY = /^(?:\S+ )??((?:ssh|ecdsa)-[\w@.-]+ [A-Za-z\d+/=]{40,2000})(?: .*)?$/
 /** Matches a path that is empty, absolute or like an option, leaves the repository, or has a control character. */

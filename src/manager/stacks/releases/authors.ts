@@ -19,7 +19,7 @@ import {
   isAdminsSpec,
 } from '../../../shared/access/index.ts'
 import { listKeptPaths, mayAuthorReach, mayAuthorRun, nameOf, readAuthors } from '../../../shared/access/index.ts'
-import { stackAccountId, UNKNOWN_AUTHOR, withAuthors } from '../../../shared/access/index.ts'
+import { mayAuthorWrite, stackAccountId, UNKNOWN_AUTHOR, withAuthors } from '../../../shared/access/index.ts'
 import { conflict, failedPrecondition } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { toAuthorField } from '../../control/authors.ts'
@@ -36,7 +36,7 @@ interface AuthorCheck {
   readonly draft: Draft
   readonly wanted: WantedStack
   readonly plan: ServicePlan
-  /** 0 for a deployment. */
+  /** 0 for a deployment, and for a release that only applies variables. */
   readonly rollbackTo: number
 }
 
@@ -60,6 +60,7 @@ export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
   requireCurrentVariables(check)
   requireOwnInputs(check)
   if (!draft.isRollback) checkVariables(draft, plan.services.filter(isWritten))
+  recordTemplateAuthor(draft)
   return plan.services.map((entry) => (isWritten(entry) ? { ...entry, spec: checkService(check, entry) } : entry))
 }
 
@@ -145,6 +146,7 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
     ...ofImage.map((author) => ({ author, part: `its image ${image}` })),
     ...ofPaths.flatMap((author) => paths.map((path) => ({ author, part: `its mount of ${path}` }))),
     ...ofImage.flatMap((author) => references.map((part) => ({ author, part }))),
+    ...checkTemplates(draft, entry),
     ...FILE_KINDS.flatMap((kind) => checkFiles(check, kind, spec, basis)),
   ])
   return withAuthors(view, spec, deployerId, {
@@ -153,10 +155,31 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
   })
 }
 
+/** Nobody has seen what a template gives with new values. It can also be a route, so its author must be allowed the whole write. */
+function checkTemplates(draft: Draft, { name, spec, before }: Written): readonly Influence[] {
+  const { view } = draft.writer
+  const [service] = view.byName('service', name)
+  const isAllowed = (author: string): boolean =>
+    service !== undefined && mayAuthorWrite(view, author, service, { before, spec })
+  return (draft.variableAuthors.get(name) ?? [])
+    .filter((author) => mayGain(draft, author) && !isAllowed(author))
+    .map((author) => ({ author, part: 'its variables, or what is made of them' }))
+}
+
+/** A secret or config that the leader makes from a deployer's template is that deployer's. */
+function recordTemplateAuthor(draft: Draft): void {
+  const author = [...draft.variableAuthors.values()].flat().find((each) => mayGain(draft, each))
+  if (author === undefined) return
+  for (const kind of FILE_KINDS) {
+    const files = draft.created.flatMap(({ id }) => draft.writer.view.get(kind, id) ?? [])
+    for (const file of files) setFileAuthor(draft, kind, file, author)
+  }
+}
+
 /** Returns the stored spec from which the new one has taken parts. A step of `pre_start` takes those of its service. */
 function findBasis({ draft, plan, rollbackTo }: AuthorCheck, { name, preStartOf }: Written): ServiceSpec | undefined {
   const { view, stack } = draft.writer
-  if (!draft.isRollback) return plan.services.find((each) => each.name === (preStartOf || name))?.before
+  if (rollbackTo === 0) return plan.services.find((each) => each.name === (preStartOf || name))?.before
   return contentOf(view, { id: releaseId(stack, rollbackTo) }).services.find((each) => each.name === name)?.spec
 }
 
@@ -206,7 +229,7 @@ function checkFiles(
     if (!mayGain(draft, author) || mayAuthorReach(view, author, spec)) continue
     for (const file of own) {
       influences.push({ author, part: `the content of its ${kind} ${nameOf(file)}` })
-      adoptFile(draft, kind, file)
+      setFileAuthor(draft, kind, file, draft.writer.deployerId)
     }
   }
   return influences
@@ -225,11 +248,11 @@ function assumeAuthor(
 }
 
 /** Like every preparation, this is stored only after the user has confirmed all questions. */
-function adoptFile(draft: Draft, kind: PayloadKind, file: Config): void {
+function setFileAuthor(draft: Draft, kind: PayloadKind, file: Config, author: string): void {
   draft.prepare(`${kind} ${nameOf(file)}`, ({ view }) => {
     const current = view.get(kind, file.id)
     if (current !== undefined)
-      view.update(kind, { ...current, ...toAuthorField(view, current.spec?.annotations, draft.writer.deployerId) })
+      view.update(kind, { ...current, ...toAuthorField(view, current.spec?.annotations, author) })
   })
 }
 

@@ -11,10 +11,11 @@ import { describeProgress } from './progress.ts'
 import { contentOf, listReleases } from './records.ts'
 import { PUBLIC_FIELD } from './specs.ts'
 import { listUrls } from './urls.ts'
+import { readRecord } from './variables/record.ts'
 
 // In the order of the stored numbers.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
-const ORIGINS = ['deploy', 'rollback', 'services'] as const
+const ORIGINS = ['deploy', 'rollback', 'services', 'variables'] as const
 const STEP_KINDS = [
   'build',
   'distribute',
@@ -51,6 +52,8 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),
     User: release.user,
     ...(commit !== '' && { Commit: commit }),
+    ...(release.commitSubject && { CommitSubject: release.commitSubject }),
+    ...(release.commitAuthor && { CommitAuthor: release.commitAuthor }),
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
     ...toFailureJson(release, showsValues),
@@ -92,7 +95,9 @@ function withoutValues({ Fields, ...change }: Json.ReleaseChange): Json.ReleaseC
 }
 
 /** Networks are shown by name, because a network of an old release may no longer exist. */
-export function toContentJson({ sources, services, networks, inputsJson }: ReleaseContent): Json.ReleaseContent {
+export function toContentJson(content: ReleaseContent): Json.ReleaseContent {
+  const { sources, services, networks, inputsJson } = content
+  const VariableUsage = readRecord(content)?.Sources.Usage
   const Specs = services.flatMap(({ spec }): Json.ReleaseContent['Specs'] => {
     if (spec?.task === undefined) return []
     const named = spec.task.networks.map((each) => ({
@@ -102,5 +107,10 @@ export function toContentJson({ sources, services, networks, inputsJson }: Relea
     return [SERVICE.write({ ...spec, task: { ...spec.task, networks: named } }) as Record<string, unknown>]
   })
   const Inputs = JSON.parse(inputsJson || '{}') as Json.ReleaseContent['Inputs']
-  return { Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })), Specs, Inputs }
+  return {
+    Sources: sources.map(({ name, text }) => ({ Name: name, Text: text })),
+    Specs,
+    Inputs,
+    ...(VariableUsage && { VariableUsage }),
+  }
 }

@@ -3,6 +3,7 @@ import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../
 import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
+import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 /** A write that affects no task, such as creating a secret. It is made before the release is stored. */
@@ -12,7 +13,11 @@ export class Draft {
   readonly writer: Writer
   /** The images that the user has proven. */
   readonly images: string[]
+  /** The specs come from the store, and no job runs. This also holds for a release that only applies variables. */
   readonly isRollback: boolean
+  variables: VariableRecord | undefined
+  /** For each service to which the leader gives other values: the deployers who have chosen these, or their templates. */
+  readonly variableAuthors = new Map<string, readonly string[]>()
   /** The services that a rollback leaves as they are, also if its user could not deploy them. */
   readonly untouched = new Set<string>()
   /** The points to which a rollback with data returns. */

@@ -23,6 +23,7 @@ import { planRelease, type PlannedRelease } from './plan.ts'
 import { watchRoutes } from './plan-routes.ts'
 import { watch } from './recording.ts'
 import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listServices, releaseId } from './records.ts'
+import { MAX_CONTENT_BYTES, sizeOf } from './records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
 import { actorOf } from './writes.ts'
@@ -41,6 +42,8 @@ export interface ReleaseHandlerParts {
 /** Enough for a slow build and a long migration. Failures are usually noticed within seconds. */
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 const MAX_TIMEOUT_MS = 24 * 3_600_000
+
+const ORIGINS = { wanted: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
 
 const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) })
 const deployerOf = ({ caller }: CallContext): string => (caller.kind === 'user' ? caller.userId : '')
@@ -174,7 +177,10 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   })
   const planned = plan(parts, request, call)
   requireConsent(planned, request)
-  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) return planned.number - 1
+  if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
+    await store.update((view) => renewVariables(view, stack, planned))
+    return planned.number - 1
+  }
   for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
   return await store.update((view) => {
     // Another stack may have started a release since the plan.
@@ -200,12 +206,19 @@ function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: Re
       'plan-changed',
       'the stack has changed since the plan was made; look at the new plan, and deploy again',
     )
-  const open = shown.Questions.find(({ ID }) => !confirmed.includes(ID))
-  if (open !== undefined)
-    throw failedPrecondition(
-      'not-confirmed',
-      `${open.Text}. Nothing was deployed, because ${open.ID} was not confirmed`,
-    )
+  const open = shown.Questions.filter(({ ID }) => !confirmed.includes(ID))
+  if (open.length === 0) return
+  const reasons = open.map(({ Text }) => Text).join('.\n')
+  const ids = `${open.map(({ ID }) => ID).join(' and ')} ${open.length === 1 ? 'was' : 'were'}`
+  throw failedPrecondition('not-confirmed', `${reasons}. Nothing was deployed, because ${ids} not confirmed`)
+}
+
+/** The same specs may come from other sources by now, or the release may be older than such records. */
+function renewVariables(view: WriteView, stack: string, { number, content: { variablesJson } }: PlannedRelease): void {
+  const stored = view.get('releaseContent', releaseId(stack, number - 1))
+  if (stored === undefined || variablesJson === undefined || stored.variablesJson === variablesJson) return
+  const renewed = { ...stored, variablesJson }
+  if (sizeOf(renewed) <= MAX_CONTENT_BYTES) view.update('releaseContent', renewed)
 }
 
 function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: PlannedRelease): boolean {
@@ -231,9 +244,11 @@ function start(
     run.save()
   }
   const number = (newest?.number ?? 0) + 1
-  const origin = rollbackTo > 0 ? ReleaseOrigin.ROLLBACK : ReleaseOrigin.DEPLOY
+  const origin = ORIGINS[request.target?.$case ?? 'wanted']
   const release = {
     ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
+    commitSubject: planned.commitSubject,
+    commitAuthor: planned.commitAuthor,
     createdAtMs: parts.clock.wallMs(),
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,

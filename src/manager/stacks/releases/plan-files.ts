@@ -9,7 +9,8 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Config, FileReference, SecretSpec, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
-import { invalidArgument, notFound } from '../../../shared/base/errors.ts'
+import { notFound } from '../../../shared/base/errors.ts'
+import { fitName } from '../../../shared/base/fit-name.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../../acme/index.ts'
@@ -70,14 +71,16 @@ const toReference = (file: Config) => ({ objectId: file.id, objectName: nameOf(f
 export function baseNameOf(file: Config): string {
   const name = nameOf(file)
   const base = file.spec?.annotations?.labels[FILE_LABEL]
-  return base === name.replace(/_v\d+$/, '') ? base : name
+  return base !== undefined && toVersionName(base, parseVersion(name)) === name ? base : name
 }
+
+/** Returns 0 for a name without a version. */
+const parseVersion = (name: string): number => Number(/_v([1-9]\d{0,8})$/.exec(name)?.[1] ?? 0)
 
 function versionOf(file: Config, base: string): number {
   const name = nameOf(file)
   if (name === base) return 1
-  const isVersion = baseNameOf(file) === base && name.startsWith(`${base}_v`)
-  return isVersion ? Number(/^[1-9]\d{0,8}$/.exec(name.slice(base.length + 2))?.[0] ?? 0) : 0
+  return baseNameOf(file) === base ? parseVersion(name) : 0
 }
 
 /** Returns the versions of a file that the user sees, newest first. */
@@ -123,10 +126,6 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   const same = versions.find((file) => hasData(file, spec) && !isForeign(draft, file))
   const number = findNextVersion(draft, kind, base, versions)
   const name = same ? nameOf(same) : toVersionName(base, number)
-  if (name !== base && name.length > MAX_NAME_LENGTH) {
-    const why = `the name ${name} is longer than ${MAX_NAME_LENGTH} characters; rename it in the Compose file`
-    throw invalidArgument('stack', `${kind} ${base} cannot get another version: ${why}`)
-  }
   const annotations = { name, labels: { ...spec.annotations?.labels, ...(name !== base && { [FILE_LABEL]: base }) } }
   if (same !== undefined) {
     if (!isDeepStrictEqual({ ...same.spec?.annotations?.labels }, annotations.labels))
@@ -148,7 +147,11 @@ function chooseVersion(draft: Draft, kind: PayloadKind, spec: SecretSpec) {
   return { objectId: id, objectName: name }
 }
 
-const toVersionName = (base: string, number: number): string => (number === 1 ? base : `${base}_v${number}`)
+function toVersionName(base: string, number: number): string {
+  if (number === 1) return base
+  const suffix = `_v${number}`
+  return fitName(base, MAX_NAME_LENGTH - suffix.length) + suffix
+}
 
 /** Skips the names that the deployers of another stack have taken. */
 function findNextVersion(draft: Draft, kind: PayloadKind, base: string, versions: readonly Config[]): number {

@@ -9,6 +9,7 @@ import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases
 import { judgeSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -17,6 +18,7 @@ import { restoresData } from '../../../shared/api-types/release-texts.ts'
 import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
+import { askAboutMistakes } from './mistakes.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
@@ -27,13 +29,18 @@ import { planServices, type ServicePlan } from './plan-services.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf, stackOfSpec, listServices } from './records.ts'
 import { planRollback } from './rollback.ts'
 import { planTakeovers } from './takeovers.ts'
+import { planApplication } from './variables/apply.ts'
+import { planVariables, TOO_LARGE } from './variables/plan.ts'
 import { actorOf, type Writer } from './writes.ts'
 
 /** The leader serves nobody else while it plans. */
 const MAX_FILES = 500
 const MAX_DEPENDENCIES = 2_000
 
-export interface PlannedRelease extends Pick<Release, 'points' | 'restored' | 'notes'> {
+export interface PlannedRelease extends Pick<
+  Release,
+  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor'
+> {
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
@@ -50,6 +57,14 @@ export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 
   readonly images: readonly string[]
 }
 
+const knowsProjects = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
+const NO_PROJECT = {
+  variablesJson: undefined,
+  projectJson: undefined,
+  commitSubject: undefined,
+  commitAuthor: undefined,
+}
+
 /** @param context its view must be a draft @throws every refusal of the release */
 export function planRelease(context: PlanContext, request: ReleaseRequest): PlannedRelease {
   const { view } = context
@@ -57,9 +72,14 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
   actorOf(writer)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
-  const draft = new Draft(writer, [...context.images], target.$case === 'rollback')
+  const draft = new Draft(writer, [...context.images], target.$case !== 'wanted')
   draft.warnings.push(...request.warnings)
-  if (target.$case === 'wanted') return planStack(draft, request, target.value, 0)
+  if (target.$case === 'variables') return planStack(draft, request, planApplication(draft), 0)
+  if (target.$case === 'wanted') {
+    const wanted = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
+    planVariables(draft, wanted)
+    return planStack(draft, request, wanted, 0)
+  }
   const rollback = planRollback(draft, target.value)
   draft.images.push(...rollback.images)
   return planStack(draft, request, rollback.wanted, rollback.target.number)
@@ -83,17 +103,19 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     planUnusedNetworks(draft, wanted)
   }
   askAboutStrandedVolumes(draft, services)
+  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
   draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
   const { changes: Changes, questions: Questions, created, obsolete, preparations, restored, notes } = draft
-  const content = {
+  const content = withVariables(draft, {
     ...ReleaseContent.create(),
     ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
     changesJson: JSON.stringify(Changes),
     inputsJson: wanted.inputsJson,
-  }
+    projectJson: wanted.projectJson,
+  })
   if (sizeOf(content) > MAX_CONTENT_BYTES) {
     const advice = 'put large values into configs, or divide the stack'
     throw invalidArgument(
@@ -107,6 +129,8 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     number,
     rollbackTo,
     commit: wanted.commit,
+    commitSubject: wanted.commitSubject,
+    commitAuthor: wanted.commitAuthor,
     shown,
     preparations,
     builds,
@@ -116,6 +140,15 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     restored,
     notes,
   }
+}
+
+/** A stack that fits only without the record can still be deployed. */
+function withVariables({ variables, warnings }: Draft, content: ReleaseContent): ReleaseContent {
+  if (variables === undefined) return content
+  const whole = { ...content, variablesJson: JSON.stringify(variables) }
+  if (sizeOf(whole) <= MAX_CONTENT_BYTES) return whole
+  warnings.push(TOO_LARGE)
+  return content
 }
 
 /** Adds the steps that copy, save or restore the data of volumes. */

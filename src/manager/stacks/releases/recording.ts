@@ -29,6 +29,7 @@ import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listRelea
 import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
 import { Run, type RunContext } from './run.ts'
 import { listFieldChanges, listSecretValues, runsOnce } from './specs.ts'
+import { findRunningContent } from './variables/record.ts'
 
 /** Changes by one user with shorter pauses are one release. The stock client looks up each image in between. */
 const GROUP_MS = 5_000
@@ -147,6 +148,8 @@ function store(
     services: entries,
     networks: listNetworks(view, entries),
     changesJson: JSON.stringify(changes),
+    // An image update or a change by hand leaves the variables where they were.
+    variablesJson: entries.some(({ spec }) => spec) ? findRunningContent(view, stack).variablesJson : undefined,
   }
   // Such a stack has several hundred services. It works as before, without a history.
   if (sizeOf(content) > MAX_CONTENT_BYTES) return

@@ -1,5 +1,5 @@
 /** Turns an earlier release into the request of a new one. */
-import { ReleaseState, type FileReference, type Release } from '../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, type FileReference, type Release } from '../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { WantedStack, type RollbackTarget } from '../../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
@@ -23,6 +23,8 @@ import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
+import { keepVariables } from './variables/keep.ts'
+import { readRecord } from './variables/record.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -41,7 +43,14 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const target = request.data ? planDataRollback(draft, chosen) : chosen
   if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
-  const restored = listRestored(draft, target)
+  draft.variables = readRecord(content)
+  const earlier = listRestored(draft, target)
+  const restored = request.oldVariables === true ? earlier : keepVariables(draft, target, earlier)
+  if (!request.data && differs(draft, earlier) && !differs(draft, restored))
+    throw refuse(
+      target,
+      'it differs only in the values of variables; add --old-variables to get these back, or name another release',
+    )
   const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
   askAboutIncomplete(draft, target)
   if (number === 0) askAboutSecondStep(draft, target)
@@ -66,8 +75,16 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
     services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
   const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
-  const about = { sources: content.sources, inputsJson: content.inputsJson, commit: target.commit, prune: true }
+  const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
   return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
+}
+
+/** Returns what a release passes on to another one with the same code. */
+export function describeProject(
+  { commit, commitSubject, commitAuthor }: Release,
+  { sources, inputsJson }: ReleaseContent,
+) {
+  return { sources, inputsJson, commit, commitSubject, commitAuthor }
 }
 
 /** Returns true if the service has this spec, and no unfinished update. */
@@ -92,8 +109,12 @@ function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, targe
   const [newest, ...earlier] = listReleases(view, stack)
   const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
   const hasGoneBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
-  if (!hasGoneBack || running === undefined || running.number === target.number) return
-  const Text = `release ${newest.number} has not completed, and ${stack} already runs release ${running.number} again. This rollback goes further back, to release ${target.number}`
+  const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
+  if (!(hasGoneBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
+  const why = hasGoneBack
+    ? `has not completed, and ${stack} already runs release ${running.number} again`
+    : 'has changed only secrets, which no rollback takes back'
+  const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
   questions.push({ ID: 'further-back', Text })
 }
 
@@ -101,7 +122,9 @@ function chooseTarget(draft: Draft, number: number): Release {
   const { view, stack } = draft.writer
   const releases = listReleases(view, stack)
   const found = releases.find((release) =>
-    number === 0 ? release.state === ReleaseState.COMPLETE && differs(draft, release) : release.number === number,
+    number === 0
+      ? release.state === ReleaseState.COMPLETE && differs(draft, listRestored(draft, release))
+      : release.number === number,
   )
   if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
   if (found !== undefined) return found
@@ -112,9 +135,9 @@ function chooseTarget(draft: Draft, number: number): Release {
   throw notFound('release-not-found', `stack ${stack} has no release ${number}; it has ${kept.join(', ')}`)
 }
 
-function differs(draft: Draft, release: Release): boolean {
+function differs(draft: Draft, entries: readonly Entry[]): boolean {
   const { view, stack } = draft.writer
-  const wanted = listRestored(draft, release).filter(({ spec }) => !runsOnce(spec))
+  const wanted = entries.filter(({ spec }) => !runsOnce(spec))
   const running = listServices(view, stack).filter(({ spec }) => !runsOnce(spec))
   const runs = ({ spec }: Entry): boolean =>
     running.some(
@@ -211,7 +234,7 @@ function requireConfigs({ writer: { view } }: Draft, target: Release, spec: Serv
   }
 }
 
-function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
+export function withNetworkNames({ writer }: Draft, content: ReleaseContent, spec: ServiceSpec): ServiceSpec {
   const networks = (spec.task?.networks ?? []).map((config) => {
     const known = writer.view.get('network', config.target)?.spec ?? content.networks[config.target]
     return { ...config, target: nameOf({ spec: known }) || config.target }

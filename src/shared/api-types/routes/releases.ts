@@ -2,6 +2,7 @@
 import * as z from 'zod/mini'
 import { Cause } from './causes.ts'
 import { FLAG, INTEGER, JSON_OBJECT, TEXT, TEXT_MAP, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+import { ReleaseVariables, VariableUsage } from './stack-variables.ts'
 
 /** The inputs of all builds of a release are one entry of the Raft log. */
 const MAX_DOCKERFILE_LENGTH = 128 << 10
@@ -24,6 +25,10 @@ export const StackSpecs = z.object({
   Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT })),
   /** The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do. */
   WholeContexts: z.optional(TEXTS),
+  /** That of the release that runs, if it has recorded one. */
+  VariableUsage: z.optional(VariableUsage),
+  /** That of the newest complete release that has one. */
+  Commit: z.optional(TEXT),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -168,6 +173,17 @@ export const DataCheck = z.object({
 })
 export type DataCheck = Infer<typeof DataCheck>
 
+/** What the client knows about its folder. With it, the cluster notices the wrong project, or an old checkout. */
+export const ReleaseProject = z.object({
+  /** The name of the folder. */
+  Folder: TEXT,
+  /** Words that are typical of the project, such as the names of its services and files. */
+  Marks: TEXTS,
+  /** Whether the checkout lacks the `Commit` of `GET /stacks/{name}`. */
+  LacksCommit: FLAG,
+})
+export type ReleaseProject = Infer<typeof ReleaseProject>
+
 /** The stack as it should be. Names are those in the cluster, so they begin with the stack's name as a rule. */
 export const ReleaseRequest = z.object({
   ...ReleaseOptions.shape,
@@ -179,6 +195,11 @@ export const ReleaseRequest = z.object({
   Sources: z.array(ReleaseSource),
   /** The commit of the project, with `-dirty` if files differ from it. */
   Commit: z.optional(TEXT),
+  CommitSubject: z.optional(TEXT),
+  CommitAuthor: z.optional(TEXT),
+  Project: z.optional(ReleaseProject),
+  /** Without it, a rollback to this release brings its values back, and `ApplyVariables` is refused. */
+  Variables: z.optional(ReleaseVariables),
   /** Whether to remove the stack's objects that the request does not have. Volumes are never removed. */
   Prune: z.optional(FLAG),
   /** When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`. */
@@ -204,8 +225,14 @@ export const RollbackRequest = z.object({
   OlderDatabases: z.optional(FLAG),
   /** Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the last deployment. */
   Data: z.optional(FLAG),
+  /** Whether the services get the values that the variables had in that release. By default, they get the current ones. */
+  OldVariables: z.optional(FLAG),
 })
 export type RollbackRequest = Infer<typeof RollbackRequest>
+
+/** Makes a new release from what runs, with the stack's current variables. */
+export const ApplyRequest = z.object({ ...ReleaseOptions.shape, ApplyVariables: z.literal(true) })
+export type ApplyRequest = Infer<typeof ApplyRequest>
 
 export const MissingFiles = z.object({
   /** The digests of the objects that the next pack must have. Empty when the tree is complete. */
@@ -285,12 +312,15 @@ export const Release = z.object({
   /** Counts from 1 for each stack. */
   Number: INTEGER,
   /** `services` stands for changes of single services, as the stock `docker stack deploy` makes them. */
-  Origin: z.enum(['deploy', 'rollback', 'services']),
+  Origin: z.enum(['deploy', 'rollback', 'services', 'variables']),
   /** For a rollback, the release whose content it has. */
   RollbackTo: z.optional(INTEGER),
   /** Empty for the local socket. */
   User: TEXT,
   Commit: z.optional(TEXT),
+  CommitSubject: z.optional(TEXT),
+  /** As git has it. Nobody has verified it. */
+  CommitAuthor: z.optional(TEXT),
   CreatedAt: TIME,
   EndedAt: z.optional(TIME),
   State: ReleaseState,
@@ -326,11 +356,14 @@ export const ReleaseContent = z.object({
   Inputs: z.record(TEXT, z.pick(ReleaseService, { Build: true, Shipped: true })),
   /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
   NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
+  VariableUsage: z.optional(VariableUsage),
 })
 export type ReleaseContent = Infer<typeof ReleaseContent>
 
-/** Has either `Services`, with the rest of the stack, or `RollbackTo`. */
-export const SentRelease = z.partial(z.object({ ...ReleaseRequest.shape, ...RollbackRequest.shape }))
+/** Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`. */
+export const SentRelease = z.partial(
+  z.object({ ...ReleaseRequest.shape, ...RollbackRequest.shape, ...ApplyRequest.shape }),
+)
 export type SentRelease = Infer<typeof SentRelease>
 
 export const RELEASE_ROUTES = {

@@ -1,8 +1,9 @@
 /** The variables for a stack's Compose files. */
 import * as z from 'zod/mini'
-import { TEXT_MAP, TEXTS, type Infer, type RouteTable } from './declaration.ts'
+import { FLAG, TEXT, TEXT_MAP, TEXTS, type Infer, type RouteTable } from './declaration.ts'
 
 export const StackVariablesBody = z.object({
+  /** By their keys: `NAME`, or `FILE:NAME` for a variable that only this env file gets. */
   Variables: TEXT_MAP,
   /** The names that a deployer has set or removed, and no admin since. Missing if there are none. */
   Unconfirmed: z.optional(TEXTS),
@@ -17,6 +18,74 @@ export const StackVariablesUpdate = z.strictObject({
   Remove: z.optional(TEXTS),
 })
 export type StackVariablesUpdate = Infer<typeof StackVariablesUpdate>
+
+/** Says which of a stack's variables a project takes. It has no values. */
+export const VariableUsage = z.object({
+  /** The names that the project refers to, as in `${NAME}`. */
+  Mentioned: TEXTS,
+  /** For each env file of a service: the names in it that the stack's variables replace. */
+  EnvFiles: z.record(TEXT, TEXTS),
+})
+export type VariableUsage = Infer<typeof VariableUsage>
+
+/** An entry of an env file, or of `environment`. */
+export const VariableLine = z.object({
+  Name: TEXT,
+  /** Its value before `${NAME}` is replaced. Without one, it has the value of the variable of its name. */
+  Template: z.optional(TEXT),
+})
+export type VariableLine = Infer<typeof VariableLine>
+
+export const VariableFile = z.object({
+  /** The path from the project's folder. */
+  Name: TEXT,
+  /** A `local` file is not in git, so each colleague may have another one. */
+  State: z.enum(['tracked', 'local', 'missing']),
+  /** Only those that the release uses. */
+  Lines: z.array(VariableLine),
+})
+export type VariableFile = Infer<typeof VariableFile>
+
+/** The places from which the templates of a release get their values. */
+export const VariableSources = z.object({
+  Usage: VariableUsage,
+  Stack: TEXT_MAP,
+  Shell: TEXT_MAP,
+  /** The files for `${NAME}`: `.env`, and those of `include`. The first one that has a name counts. */
+  Defaults: z.array(VariableFile),
+  EnvFiles: z.array(VariableFile),
+})
+export type VariableSources = Infer<typeof VariableSources>
+
+/** The parts of a service that have variables, as they were written. A command is a list of words, or a line to split. */
+export const ServiceTemplates = z.object({
+  Name: TEXT,
+  EnvFiles: TEXTS,
+  Environment: z.array(VariableLine),
+  /** The names in `environment` whose values are fixed. No env file replaces them. */
+  Literals: TEXTS,
+  Commands: z.array(z.object({ Field: z.enum(['Command', 'Args', 'Test']), Words: TEXTS, IsLine: FLAG })),
+  Labels: TEXT_MAP,
+  ContainerLabels: TEXT_MAP,
+})
+export type ServiceTemplates = Infer<typeof ServiceTemplates>
+
+/** How a release was made from variables. No route returns it. See docs/design/variables.md. */
+export const ReleaseVariables = z.object({
+  Sources: VariableSources,
+  Services: z.array(ServiceTemplates),
+  /** The secrets and configs whose content has variables. */
+  Payloads: z.array(z.object({ Kind: z.enum(['secret', 'config']), Name: TEXT, Content: VariableLine })),
+  /** The uses that only a deployment can change, such as in a build. The cluster keeps only a hash of `Value`. */
+  Fixed: z.array(z.object({ Name: TEXT, Place: TEXT, IsStored: FLAG, Value: z.optional(TEXT) })),
+  /** The used lines of local files, by `FILE:NAME`. The cluster keeps only hashes. */
+  Local: TEXT_MAP,
+  /** The mentioned names that have a value which is not empty. */
+  Filled: TEXTS,
+  /** The names that are used without a default and become empty, although the stack does not say so. */
+  Empty: TEXTS,
+})
+export type ReleaseVariables = Infer<typeof ReleaseVariables>
 
 export const STACK_VARIABLE_ROUTES = {
   /** Returns the variables of a stack, with their values. */

@@ -23,6 +23,8 @@ export interface ProjectOrder {
 export interface PreviewOrder {
   /** The first label of its host. */
   readonly label: string
+  /** Those of the stack's other previews. */
+  readonly otherLabels?: readonly string[]
   /** With its `*.`. */
   readonly domain: string
   readonly sleepMs: number

@@ -35,12 +35,14 @@ export function findUrl({ Services }: ReleaseRequest, names: readonly string[]):
 export class PreviewHosts {
   readonly #label: string
   readonly #suffix: string
+  readonly #ofOthers: readonly string[]
   /** By the hosts in the file. */
   readonly #hosts = new Map<string, string>()
 
-  constructor(label: string, domain: string) {
+  constructor(label: string, domain: string, otherLabels: readonly string[] = []) {
     this.#label = label
     this.#suffix = domain.slice(1)
+    this.#ofOthers = otherLabels.map((other) => other + this.#suffix)
   }
 
   get first(): string {
@@ -94,7 +96,7 @@ export class PreviewHosts {
   /** A pattern, and a variable that the previews lack, stand for the first host. */
   #toHost(original: string): string {
     if (original === '' || original.includes('*') || original === this.first) this.#hosts.set(original, this.first)
-    const taken = [...this.#hosts.values()]
+    const taken = [...this.#hosts.values(), ...this.#ofOthers]
     const base = `${this.#label}-${
       original
         .replace(/\..*/, '')

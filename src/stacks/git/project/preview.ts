@@ -3,8 +3,10 @@
  *
  * This makes an ordinary file work. It protects only hosts and memory: the leader judges the result by the preview's grants.
  */
+import { PREVIEW_HOST } from '../../../shared/api-types/git.ts'
 import type { ReleaseRequest, ReleaseService } from '../../../shared/api-types/releases.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
+import { fitKey } from '../../../shared/base/fit-name.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { referencesIn } from '../../../shared/compose/build-options.ts'
 import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
@@ -31,8 +33,25 @@ const OOM_SCORE_ADJ = 1_000
 
 export const toPreviewVariables = (stack: string, { label, domain }: PreviewOrder): Variables => ({
   COMPOSE_PROJECT_NAME: stack,
-  PREVIEW_HOST: new PreviewHosts(label, domain).first,
+  [PREVIEW_HOST]: new PreviewHosts(label, domain).first,
 })
+
+const HOST_REFERENCE = new RegExp(`\\$(\\{${PREVIEW_HOST}\\}|${PREVIEW_HOST}\\b)`, 'g')
+
+/** Replaces `${PREVIEW_HOST}` in the previews' variables. Any other `$` may be part of a password. */
+export function withPreviewHost(variables: Variables, { label, domain }: PreviewOrder): Variables {
+  const { first } = new PreviewHosts(label, domain)
+  return Object.fromEntries(
+    Object.entries(variables).map(([key, value]) => [key, value.replaceAll(HOST_REFERENCE, first)]),
+  )
+}
+
+/** Of a secret or config. */
+const MAX_PAYLOAD_NAME_LENGTH = 64
+
+/** A name that fits the stack may be too long for its preview. */
+const toObjectName = (stack: string, key: string, maxLength?: number): string =>
+  `${stack}_${fitKey(stack, key, maxLength)}`
 
 const mapValues = (values: unknown, change: (value: Tree, key: string) => Tree): Tree =>
   Object.fromEntries(Object.entries(tree(values)).map(([key, value]) => [key, change(tree(value), key)]))
@@ -42,20 +61,24 @@ const mapValues = (values: unknown, change: (value: Tree, key: string) => Tree):
  *
  * @throws invalid-argument `compose-file` if the previews' variables lack the content of an external secret or config
  */
-export function toPreviewFile(file: ComposeFile, owner: string): ComposeFile {
+export function toPreviewFile(file: ComposeFile, stack: string, owner: string): ComposeFile {
   const toFiles = (kind: 'secrets' | 'configs'): Tree => {
     const used = Object.values(tree(file.tree['services'])).flatMap((service) => referencesIn(tree(service)[kind]))
     return mapValues(file.tree[kind], (value, key) => {
       const { name: _n, external: _e, driver: _d, driver_opts: _o, ...own } = value
-      if (!nameOf(kind, key, value, owner).external) return own
+      const name = toObjectName(stack, key, MAX_PAYLOAD_NAME_LENGTH)
+      if (!nameOf(kind, key, value, owner).external) return { ...own, name }
       if (Object.hasOwn(file.stackVariables, key) || used.every(({ source }) => source !== key))
-        return { environment: key }
+        return { environment: key, name }
       const command = `essaim stack env set --previews ${owner} ${key}=VALUE`
       throw invalidArgument('compose-file', `${kind}.${key} is external, so previews need their own; run: ${command}`)
     })
   }
   const own = {
-    networks: mapValues(file.tree['networks'], ({ internal }) => (internal === undefined ? {} : { internal })),
+    networks: mapValues(file.tree['networks'], ({ internal }, key) => ({
+      name: toObjectName(stack, key),
+      ...(internal !== undefined && { internal }),
+    })),
     volumes: mapValues(file.tree['volumes'], () => ({})),
     secrets: toFiles('secrets'),
     configs: toFiles('configs'),
@@ -64,15 +87,22 @@ export function toPreviewFile(file: ComposeFile, owner: string): ComposeFile {
 }
 
 /** @throws invalid-argument `compose-file` */
-export function toPreviewRequest(request: ReleaseRequest, preview: Preview): ReleaseRequest {
-  const hosts = new PreviewHosts(preview.label, preview.domain)
+export function toPreviewRequest(whole: ReleaseRequest, preview: Preview): ReleaseRequest {
+  // Its templates are those of the file, and do not fit the rewritten services.
+  const { Variables: _variables, ...request } = whole
+  const fit = (name: string): string =>
+    name.startsWith(`${preview.stack}_`) ? toObjectName(preview.stack, name.slice(preview.stack.length + 1)) : name
+  const hosts = new PreviewHosts(preview.label, preview.domain, preview.otherLabels)
   const kept = sortAsInFile(request.Services, preview.services).filter((service) => !runsOnlyBySchedule(service))
   const Services = kept.map(({ DependsOn, PreStart, ...service }) => ({
     ...service,
-    Spec: toPreviewSpec(service.Spec, preview, hosts),
+    Spec: toPreviewSpec({ ...service.Spec, Name: fit(String(service.Spec['Name'])) }, preview, hosts),
     ...(PreStart && { PreStart: PreStart.map((spec) => toPreviewSpec(spec, preview, hosts)) }),
     ...(DependsOn && {
-      DependsOn: DependsOn.filter(({ Service }) => kept.some(({ Spec }) => Spec['Name'] === Service)),
+      DependsOn: DependsOn.filter(({ Service }) => kept.some(({ Spec }) => Spec['Name'] === Service)).map((each) => ({
+        ...each,
+        Service: fit(each.Service),
+      })),
     }),
   }))
   return { ...request, Services }

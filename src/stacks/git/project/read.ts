@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { serialize } from 'node:v8'
-import { invalidArgument, messageOf } from '../../../shared/base/errors.ts'
+import { hasCode, invalidArgument, messageOf } from '../../../shared/base/errors.ts'
 import { loadComposeFiles, type ComposeFile } from '../../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../../shared/compose/release.ts'
 import { toRunningStack } from '../../../shared/compose/running.ts'
@@ -12,7 +12,7 @@ import { resolveWithin } from '../../../runtime/layers/resolve.ts'
 import { WORK_TREE, type ProjectOrder, type ReadProject } from './contract.ts'
 import { createFolder, TOP, toRealPath } from './folder.ts'
 import { findUrl } from './hosts.ts'
-import { toPreviewFile, toPreviewRequest, toPreviewVariables } from './preview.ts'
+import { toPreviewFile, toPreviewRequest, toPreviewVariables, withPreviewHost } from './preview.ts'
 import { UnfetchedFiles } from './unfetched.ts'
 
 /** As for a deployer's request to the Engine API. essaimd and the leader have to parse it. */
@@ -26,24 +26,32 @@ export async function readProject(order: ProjectOrder): Promise<ReadProject> {
   try {
     return await convert(root, order)
   } catch (error) {
-    throw invalidArgument('compose-file', withShortPaths(messageOf(error).replaceAll(root, TOP)), { cause: error })
+    const missing = hasCode(error, 'interpolation') ? error.facts['variable'] : undefined
+    const advice =
+      typeof missing === 'string' ? `; run: essaim stack env set ${toVariablesOf(order)} ${missing}=VALUE` : ''
+    throw invalidArgument('compose-file', withShortPaths(messageOf(error).replaceAll(root, TOP)) + advice, {
+      cause: error,
+    })
   }
 }
+
+const toVariablesOf = ({ owner, preview }: Pick<ProjectOrder, 'owner' | 'preview'>): string =>
+  preview ? `--previews ${owner}` : owner
 
 const withShortPaths = (text: string): string =>
   text
     .replace(/^Specify a Compose file.*/, 'the repository has no compose.yaml at its top; name the file with -c')
-    .replace(/\.env: no such file or directory/, '$&; keep its variables in the cluster, with "essaim stack env set"')
     .replaceAll(`${TOP}/`, '')
 
 async function convert(root: string, order: ProjectOrder): Promise<ReadProject> {
-  const { stack, preview, variables: stackVariables } = order
+  const { stack, preview, variables } = order
+  const stackVariables = preview ? withPreviewHost(variables, preview) : variables
   const read = new Map<string, string>()
   const unfetched = new UnfetchedFiles(root, order.submodules)
   const folder = unfetched.guard(createFolder(root, (path, content) => read.set(path, hash('sha256', content))))
   const environment = preview ? toPreviewVariables(stack, preview) : {}
   const loaded = loadComposeFiles(order.files, { folder, environment, stackVariables })
-  const file = preview ? toPreviewFile(loaded, order.owner) : loaded
+  const file = preview ? toPreviewFile(loaded, stack, order.owner) : loaded
   const { request, uploads, checks, warnings } = toConfirmedRelease(file, order)
   const objects: LocalObjects = new Map()
   const local = new LocalTrees(objects)
@@ -77,12 +85,16 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
 }
 
 /** Nobody reads a warning of a release from git, so a change that needs consent must not just be left out. */
-function toConfirmedRelease(file: ComposeFile, { stack, specs, confirmed, preview }: ProjectOrder): ProjectRelease {
+function toConfirmedRelease(
+  file: ComposeFile,
+  { stack, owner, specs, confirmed, preview }: ProjectOrder,
+): ProjectRelease {
   const release = toRelease(file, {
     stack,
     confirmed,
     running: toRunningStack(specs),
     isPreview: preview !== undefined,
+    variablesOf: toVariablesOf({ owner, preview }),
   })
   if (release.questions.length === 0) return release
   const lines = release.questions.map(

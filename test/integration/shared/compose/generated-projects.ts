@@ -32,7 +32,15 @@ const integer = fc.oneof(
   fc.bigInt({ min: -(2n ** 63n), max: 2n ** 64n - 1n }).map(String),
   pick('0', '010', '089', '0x1F', '0o17', '0b11', '1_000', '+5', '987654321098765432'),
 )
+/** Some ids of commits look like numbers with an exponent. Those that fit into a number are a documented difference. */
+const hugeNumber = all(
+  pick('', '-'),
+  fc.integer({ min: 1, max: 9_999 }).map(String),
+  pick('e', 'E', '.5e+'),
+  fc.integer({ min: 309, max: 9_999 }).map(String),
+)
 const scalar = fc.oneof(
+  hugeNumber,
   quoted(text),
   integer,
   pick('1.10', '1e3', 'true', 'False', 'yes', 'off', '22:22', '1.2.3', '""'),
@@ -74,6 +82,9 @@ const volume = fc.oneof(
 const network = pick('default', 'back', 'test')
 const resources = some({ cpus: pick('"0.5"', '"2"'), memory: size })
 
+/** An optional setting is often written as a variable with an empty default. */
+const optional = (...texts: readonly string[]): Text => pick(...texts, '"${UNSET:-}"')
+
 const KEYS: Readonly<Record<string, Text>> = {
   command,
   entrypoint: command,
@@ -97,7 +108,10 @@ const KEYS: Readonly<Record<string, Text>> = {
     update_config: some({ parallelism: pick('2'), delay: duration, order: pick('start-first') }),
     placement: all('{ constraints: ', list(pick('node.role==manager', 'node.labels.a==b')), ' }'),
   }),
-  build: fc.oneof(pick('.', './base'), some({ context: pick('.', 'base'), args: pairs, target: pick('one', 'two') })),
+  build: fc.oneof(
+    pick('.', './base'),
+    some({ context: pick('.', 'base'), args: pairs, target: optional('one', 'two') }),
+  ),
   logging: some({ driver: pick('local', 'json-file'), options: map(pick('max-file', 'labels'), pick('"3"', 'a')) }),
   extra_hosts: fc.oneof(list(pick('"a:10.0.0.1"', '"b=10.0.0.2"')), map(pick('c', 'd'), pick('10.0.0.3', '"::1"'))),
   ulimits: map(pick('nofile', 'nproc'), pick('100', '{ soft: 1, hard: 2 }')),
@@ -105,8 +119,15 @@ const KEYS: Readonly<Record<string, Text>> = {
   cap_add: list(pick('NET_ADMIN', 'SYS_TIME')),
   dns: fc.oneof(pick('10.0.0.1'), list(pick('10.0.0.1', '10.0.0.2'))),
   tmpfs: fc.oneof(pick('/run'), list(pick('/run', '"/tmp:size=1m"'))),
-  restart: pick('always', '"no"', 'on-failure', '"on-failure:3"'),
-  user: pick('me', '"1:2"'),
+  restart: optional('always', '"no"', 'on-failure', '"on-failure:3"'),
+  user: optional('me', '"1:2"'),
+  platform: optional('linux/amd64'),
+  hostname: optional('box'),
+  stop_signal: optional('SIGINT'),
+  pid: optional('host'),
+  ipc: optional('host'),
+  runtime: optional('runc'),
+  network_mode: optional(),
   read_only: flag,
   init: flag,
   shm_size: size,

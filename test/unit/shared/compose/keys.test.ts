@@ -69,7 +69,7 @@ function convert(project: unknown): string {
   try {
     const file = loadComposeFiles([], { folder, environment: {} })
     const { request, warnings, checks } = toRelease(file, { stack: 'shop', running: NOTHING_RUNS })
-    return JSON.stringify([{ ...request, Sources: [] }, warnings, checks])
+    return JSON.stringify([{ ...request, Sources: [], Variables: undefined }, warnings, checks])
   } catch (error) {
     if (error instanceof EssaimError) return error.message
     throw error

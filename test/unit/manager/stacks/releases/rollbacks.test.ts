@@ -144,7 +144,10 @@ test('a host is taken while a release has yet to give it to a service, or may gi
   )
   await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
   await scene.run(90_000)
-  const moving = await scene.begin({ services: { web: { image: 'app:2', host: 'new.test' } } })
+  const moving = await scene.begin({
+    ...toRequest({ services: { web: { image: 'app:2', host: 'new.test' } } }),
+    confirmed: ['lost-domain:shop.test'],
+  })
   await scene.run(3_000)
   await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
   await scene.end(moving)

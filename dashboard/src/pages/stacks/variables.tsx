@@ -1,0 +1,136 @@
+/** The variables of a stack: change them, and give them to the running services. */
+import { useState } from 'preact/hooks'
+import { findKey, listUnused, parseKey } from '../../../../src/shared/api-types/stack-variables.ts'
+import { api } from '../../api.ts'
+import { useParam } from '../../app/router.ts'
+import { useLive } from '../../data/live.ts'
+import * as ui from '../../ui/index.ts'
+import { useContent, useReleases } from './data.ts'
+import { ReviewDialog } from './review.tsx'
+
+interface StackProps {
+  readonly stack: string
+}
+
+function createColumns(unused: readonly string[]): readonly ui.Column<string>[] {
+  const showActions = (key: string) => (
+    <span class="row">
+      <ui.ActionButton action="set" target={key} role="deployer" class="small">
+        Change
+      </ui.ActionButton>
+      <ui.ActionButton action="unset" target={key} role="deployer" class="small">
+        Remove
+      </ui.ActionButton>
+    </span>
+  )
+  return [
+    { title: 'Name', cell: (key) => <code>{parseKey(key).name}</code> },
+    {
+      title: 'For',
+      cell: (key) =>
+        unused.includes(key) ? (
+          <ui.State tone="warning">No service uses it</ui.State>
+        ) : (
+          parseKey(key).file || 'The stack'
+        ),
+    },
+    { title: '', cell: showActions },
+  ]
+}
+
+export function Variables({ stack }: StackProps) {
+  const live = useLive('GET /stacks/{name}/variables', { params: { name: stack }, everyMs: 3_000 })
+  const usage = useContent(useReleases(stack).data?.find(({ State }) => State === 'complete')).data?.VariableUsage
+  const keys = Object.keys(live.data?.Variables ?? {}).sort()
+  const columns = createColumns(usage ? listUnused(usage, keys) : [])
+  const actions = (
+    <>
+      <ui.ActionButton action="set" role="deployer">
+        Add a variable
+      </ui.ActionButton>
+      <ui.ActionButton action="apply" role="deployer" class="primary">
+        Apply to the services
+      </ui.ActionButton>
+    </>
+  )
+  const empty = (
+    <ui.Empty title="This stack has no variables" command={['essaim', 'stack', 'env', 'set', stack, 'NAME=value']}>
+      They replace the values of everybody's env files.
+    </ui.Empty>
+  )
+  return (
+    <ui.Section
+      title="Variables"
+      summary="A change takes effect when you apply it, or with the next deployment."
+      actions={actions}
+    >
+      <ui.Loaded live={live}>
+        {() => <ui.Table label="Variables" columns={columns} rows={keys} rowKey={(key) => key} empty={empty} />}
+      </ui.Loaded>
+      {live.data && <Dialogs stack={stack} keys={keys} />}
+    </ui.Section>
+  )
+}
+
+type DialogProps = StackProps & { readonly keys: readonly string[] }
+
+function Dialogs({ stack, keys }: DialogProps) {
+  const [action] = useParam('action')
+  const [target] = useParam('target')
+  if (action === 'set') return <SetDialog stack={stack} keys={keys} />
+  if (action === 'unset')
+    return (
+      <ui.ActionDialog
+        title={`Remove ${target}`}
+        confirm="Remove"
+        loses="The cluster forgets its value."
+        command={['essaim', 'stack', 'env', 'rm', stack, target]}
+        run={() => api.call('POST /stacks/{name}/variables', { params: { name: stack }, body: { Remove: [target] } })}
+      >
+        <p>The services keep it until you apply the change.</p>
+      </ui.ActionDialog>
+    )
+  if (action !== 'apply') return null
+  return (
+    <ReviewDialog
+      stack={stack}
+      title={`Apply the variables of ${stack}`}
+      confirm="Apply"
+      command={['essaim', 'stack', 'env', 'apply', stack]}
+      propose={async () => ({ request: { ApplyVariables: true }, warnings: [] })}
+    />
+  )
+}
+
+function SetDialog({ stack, keys }: DialogProps) {
+  const [target] = useParam('target')
+  const [name, setName] = useState(target)
+  const [value, setValue] = useState('')
+  const save = async (): Promise<void> => {
+    await api.call('POST /stacks/{name}/variables', {
+      params: { name: stack },
+      body: { Set: { [findKey(name, keys)]: value } },
+    })
+  }
+  return (
+    <ui.ActionDialog
+      title="Set a variable"
+      confirm="Save"
+      command={['essaim', 'stack', 'env', 'set', stack, `${name || 'NAME'}=VALUE`]}
+      run={save}
+    >
+      <ui.Field label="Name" hint="Write db.env:NAME if only the services with that env file should get it.">
+        <input required spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
+      </ui.Field>
+      <ui.Field label="Value">
+        <textarea
+          class="mono"
+          rows={2}
+          spellcheck={false}
+          value={value}
+          onInput={(event) => setValue(event.currentTarget.value)}
+        />
+      </ui.Field>
+    </ui.ActionDialog>
+  )
+}

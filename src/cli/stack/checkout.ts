@@ -1,0 +1,98 @@
+/** Says what the project's folder is, so that the cluster can notice the wrong one. It also works without git. */
+import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
+import { runProgram } from '../../shared/base/program.ts'
+import { basename, dirname } from '../../shared/compose/files.ts'
+import type { ComposeFile } from '../../shared/compose/load.ts'
+import { parsePairs } from '../../shared/compose/merge.ts'
+import { routingOf } from '../../shared/compose/routes.ts'
+import { parseText, tree } from '../../shared/compose/values.ts'
+import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
+import { toLocalPath } from './folder.ts'
+
+const GIT_TIMEOUT_MS = 5_000
+/** So many newer commits are searched for a rewritten one. */
+const MAX_SEARCHED_COMMITS = 1_000
+/** They are stored with each release. Further ones are left out. */
+const MAX_MARKS = 200
+/** Most projects have these. */
+const COMMON_FILE = /^(\.|dockerfile|readme|license)|\.ya?ml$/i
+
+/** Returns undefined if git fails, or is not installed. */
+async function runGit(folder: string, ...args: readonly string[]): Promise<string | undefined> {
+  // A downloaded folder may have a `.git/config` that names programs: as its monitor, for signatures, or to fetch objects.
+  const safe = [
+    '-c',
+    'core.fsmonitor=false',
+    '-c',
+    'log.showSignature=false',
+    '--no-optional-locks',
+    '--literal-pathspecs',
+  ]
+  const options = { timeoutMs: GIT_TIMEOUT_MS, env: { ...process.env, GIT_ALLOW_PROTOCOL: '', GIT_NO_LAZY_FETCH: '1' } }
+  const result = await runProgram('git', ['-C', toLocalPath(folder), ...safe, ...args], options).catch(() => undefined)
+  return result?.stdout.trim()
+}
+
+/** Returns the paths of the project's env files that are not in git. */
+export async function findLocalFiles(file: ComposeFile): Promise<ReadonlySet<string>> {
+  const local = new Set<string>()
+  for (const path of listEnvPaths(file)) {
+    const tracked = await runGit(dirname(path), 'ls-files', '--', basename(path))
+    if (!tracked) local.add(path)
+  }
+  return local
+}
+
+type Checkout = Pick<ReleaseRequest, 'Commit' | 'CommitSubject' | 'CommitAuthor' | 'Project'>
+
+/** @param runningCommit as the cluster names it. Any deployer can have chosen that text */
+export async function describeCheckout(file: ComposeFile, runningCommit = ''): Promise<Checkout> {
+  const { workingDir } = file.folder
+  const project = { Folder: basename(workingDir), Marks: listMarks(file), LacksCommit: false }
+  const head = await runGit(workingDir, 'log', '-1', '--format=%H%n%an%n%s')
+  if (head === undefined) return { Project: project }
+  const [commit = '', CommitAuthor = '', CommitSubject = ''] = head.split('\n')
+  const [, running = commit] = /^([\da-f]{40,64})(?:-dirty)?$/.exec(runningCommit) ?? []
+  const [changes, LacksCommit] = await Promise.all([
+    runGit(workingDir, 'status', '--porcelain', '--', '.'),
+    running !== commit && lacksCommit(workingDir, running),
+  ])
+  return {
+    Commit: changes === '' ? commit : `${commit}-dirty`,
+    CommitSubject,
+    CommitAuthor,
+    Project: { ...project, LacksCommit },
+  }
+}
+
+/** A commit that was amended or rebased keeps its author and that date. One that was squashed may keep its files. */
+async function lacksCommit(folder: string, commit: string): Promise<boolean> {
+  if ((await runGit(folder, 'merge-base', '--is-ancestor', commit, 'HEAD')) !== undefined) return false
+  if ((await runGit(folder, 'rev-parse', '--is-shallow-repository')) !== 'false') return false
+  const listTraits = async (...range: readonly string[]): Promise<ReadonlySet<string>> =>
+    new Set((await runGit(folder, 'log', '--format=%T%n%at %ae', ...range, '--'))?.split('\n'))
+  const [wanted, newer] = await Promise.all([
+    listTraits('-1', commit),
+    listTraits(`-${MAX_SEARCHED_COMMITS}`, `${commit}..HEAD`),
+  ])
+  return wanted.isDisjointFrom(newer)
+}
+
+/** Returns names that the same project has on every machine. */
+function listMarks({ tree: whole, folder }: ComposeFile): readonly string[] {
+  const ofServices = Object.entries(tree(whole['services'])).flatMap(([name, service]) => {
+    const { image, environment, labels, deploy } = tree(service)
+    const routing = [...routingOf(labels), ...routingOf(tree(deploy)['labels'])]
+    return [
+      `service ${name} ${parseText(image)?.replace(/[:@][^/]*$/, '') ?? ''}`,
+      ...routing.filter(([key]) => key.endsWith('.rule')).map(([, rule]) => `rule ${rule}`),
+      ...Object.keys(parsePairs(environment)).map((key) => `variable ${key}`),
+    ]
+  })
+  const top = folder.inspect?.(folder.workingDir)
+  const isBuilt = Object.values(tree(whole['services'])).some((service) => tree(service)['build'])
+  // A file that builds nothing may lie in any folder.
+  const names = isBuilt && top?.kind === 'folder' ? top.names.filter((name) => !COMMON_FILE.test(name)) : []
+  const volumes = Object.keys(tree(whole['volumes'])).map((name) => `volume ${name}`)
+  return [...new Set([...ofServices, ...volumes, ...names.map((name) => `file ${name}`)])].slice(0, MAX_MARKS)
+}

@@ -1,0 +1,89 @@
+/** Asks before a deployment that is evidently a mistake. An ordinary one must get no question. */
+import { ReleaseState, type Service } from '../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { shortCommit } from '../../../shared/api-types/git.ts'
+import type { ReleaseProject } from '../../../shared/api-types/releases.ts'
+import { hostsOf, parseRoutes } from '../../../shared/http-routes/index.ts'
+import type { Draft } from './draft.ts'
+import { contentOf, listReleases, listServices } from './records.ts'
+
+/** A project in a folder of another name is the same if more than this share of its marks are. */
+const SAME_PROJECT_SHARE = 2 / 3
+
+/** Call this when the draft has the new services. @param existing the stack's services before */
+export function askAboutMistakes(draft: Draft, wanted: WantedStack, existing: readonly Service[]): void {
+  const { view, stack } = draft.writer
+  const isPreview = view.byName('gitSource', stack).length > 0
+  if (isPreview || existing.length === 0) return
+  if (wanted.projectJson !== undefined) askAboutFolder(draft, JSON.parse(wanted.projectJson) as ReleaseProject)
+  const before = existing.flatMap(listRoutes)
+  const after = listServices(view, stack).flatMap(listRoutes)
+  askAboutDomains(draft, before, after)
+  askAboutOldServices(draft, wanted, before, after)
+}
+
+function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
+  const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
+  const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
+  const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
+  if (isOtherProject(running, project)) {
+    const Text = `${stack} was deployed from the folder ${running.Folder}, and ${project.Folder} seems to be another project, which would replace it`
+    questions.push({ ID: 'other-project', Text })
+    return
+  }
+  const release = complete.find(({ commit }) => commit !== '')
+  if (release === undefined || !project.LacksCommit) return
+  const subject =
+    release.commitSubject === undefined ? '' : ` ("${release.commitSubject}" by ${release.commitAuthor ?? ''})`
+  const Text = `${stack} runs the commit ${shortCommit(release.commit)}${subject}, which this checkout lacks. Its changes would be lost, so pull or merge it first`
+  questions.push({ ID: 'missing-commit', Text })
+}
+
+/** One folder often has more files than the other, so the smaller one is the measure. */
+function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
+  if (running.Folder === project.Folder) return false
+  const common = new Set(running.Marks).intersection(new Set(project.Marks))
+  return common.size <= Math.min(running.Marks.length, project.Marks.length) * SAME_PROJECT_SHARE
+}
+
+/** One alternative of a router's rule. */
+interface Route {
+  readonly service: string
+  readonly hosts: readonly string[]
+  /** The same for routes that match the same requests. */
+  readonly key: string
+}
+
+function listRoutes(of: Service): readonly Route[] {
+  const service = nameOf(of)
+  // The port does not matter here.
+  const { routers } = parseRoutes(service, of.spec?.annotations?.labels ?? {}, [1])
+  return routers.flatMap(({ terms }) =>
+    terms.map((term) => ({ service, hosts: hostsOf([term]), key: JSON.stringify(term) })),
+  )
+}
+
+function askAboutDomains({ writer, questions }: Draft, before: readonly Route[], after: readonly Route[]): void {
+  const listHosts = (routes: readonly Route[]): ReadonlySet<string> => new Set(routes.flatMap(({ hosts }) => hosts))
+  for (const host of listHosts(before).difference(listHosts(after)))
+    questions.push({ ID: `lost-domain:${host}`, Text: `${writer.stack} would no longer have a route for ${host}` })
+}
+
+/** Without `--prune`, a renamed service keeps running beside its successor. */
+function askAboutOldServices(
+  { questions }: Draft,
+  wanted: WantedStack,
+  before: readonly Route[],
+  after: readonly Route[],
+): void {
+  const inFile = new Set(wanted.services.map(({ name }) => name))
+  const known = new Set(before.map(({ service, key }) => `${service} ${key}`))
+  const added = after.filter(({ service, key }) => !known.has(`${service} ${key}`))
+  const successors = new Map(added.map(({ service, key }) => [key, service]))
+  const shared = after.filter(({ service, key }) => !inFile.has(service) && successors.has(key))
+  for (const [old, key] of new Map(shared.map((route) => [route.service, route.key]))) {
+    const Text = `${old} is not in the file, but would keep running, and get visitors of ${successors.get(key) ?? ''}; --prune removes it`
+    questions.push({ ID: `old-service:${old}`, Text })
+  }
+}

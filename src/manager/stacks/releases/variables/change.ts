@@ -1,0 +1,141 @@
+/** Gives the specs of a release other values of its variables. A deployer may have written the templates. */
+import { isDeepStrictEqual } from 'node:util'
+import { StackVariables, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import {
+  listUnused,
+  type ServiceTemplates,
+  type VariableSources,
+} from '../../../../shared/api-types/stack-variables.ts'
+import { Allowance } from '../../../../shared/base/allowance.ts'
+import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import { listRequiredNames } from '../../../../shared/compose/interpolate.ts'
+import { Expander, formatEntry } from '../../../../shared/compose/variables/expand.ts'
+import { listEnvironmentLines, listLabelLines } from '../../../../shared/compose/variables/templates.ts'
+import { readVariableAuthors } from '../../../control/variables.ts'
+import { containerOf } from '../../../service-state.ts'
+import type { Draft } from '../draft.ts'
+import { withContainer } from '../specs.ts'
+import { askAboutEmptyValues } from './plan.ts'
+import { readStored, type VariableRecord } from './record.ts'
+
+/** A few lines that refer to each other can expand to any length. This is several times what a release may have. */
+const MAX_CHARACTERS = 8 << 20
+/** What a line costs besides its length. */
+const LINE_CHARACTERS = 50
+
+type Labels = Readonly<Record<string, string>>
+
+/** Its methods throw invalid-argument `compose-file` and `release-too-large`. */
+export class VariableChange {
+  readonly #draft: Draft
+  readonly #record: VariableRecord
+  readonly #sources: VariableSources
+  readonly #before: Expander
+  readonly after: Expander
+  /** The entries of environments, and the commands, that have changed so far. */
+  readonly changed = new Set<string>()
+
+  /** @param sources the new values besides those of the stack */
+  constructor(draft: Draft, record: VariableRecord, sources: VariableSources) {
+    const stored = readStored(draft.writer.view, draft.writer.stack)
+    const unused = new Set(listUnused(sources.Usage, Object.keys(stored)))
+    const allowance = new Allowance(MAX_CHARACTERS, () =>
+      invalidArgument('release-too-large', 'the values of the variables make the services too large'),
+    )
+    const expansion = { spend: (length: number) => allowance.spend(LINE_CHARACTERS + length) }
+    this.#draft = draft
+    this.#record = record
+    this.#sources = {
+      ...sources,
+      Stack: Object.fromEntries(Object.entries(stored).filter(([key]) => !unused.has(key))),
+    }
+    this.#before = new Expander(record.Sources, expansion)
+    this.after = new Expander(this.#sources, expansion)
+  }
+
+  #findTemplates(spec: ServiceSpec): ServiceTemplates | undefined {
+    return this.#record.Services.find(({ Name }) => Name === nameOf({ spec }))
+  }
+
+  /** Changes the environment and the commands, but only where a value is new. So other changes by hand stay. */
+  withEnvironment(spec: ServiceSpec): ServiceSpec {
+    const templates = this.#findTemplates(spec)
+    if (templates === undefined) return spec
+    return naming(`service ${templates.Name}`, () => {
+      const env = this.#toEnv(templates, containerOf(spec)?.env ?? [])
+      return templates.Commands.reduce(
+        (each, command) => this.#withCommand(each, command),
+        withContainer(spec, { env }),
+      )
+    })
+  }
+
+  #toEnv(templates: ServiceTemplates, env: readonly string[]): readonly string[] {
+    const before = this.#before.expandEnvironment(templates)
+    const after = this.after.expandEnvironment(templates)
+    const names = new Set([...before.keys(), ...after.keys()].filter((name) => before.get(name) !== after.get(name)))
+    if (names.size === 0) return env
+    for (const name of names) this.changed.add(name)
+    const kept = env.filter((entry) => !names.has(entry.replace(/=.*/s, '')))
+    const added = [...after].filter(([name]) => names.has(name)).map(([name, value]) => formatEntry(name, value))
+    return [...kept, ...added].sort()
+  }
+
+  #withCommand(spec: ServiceSpec, command: ServiceTemplates['Commands'][number]): ServiceSpec {
+    const words = this.after.expandCommand(command)
+    if (isDeepStrictEqual(words, this.#before.expandCommand(command))) return spec
+    this.changed.add(`the ${command.Field === 'Test' ? 'health check' : 'command'} of ${nameOf({ spec })}`)
+    if (command.Field === 'Command') return withContainer(spec, { command: words })
+    if (command.Field === 'Args') return withContainer(spec, { args: words })
+    const healthCheck = containerOf(spec)?.healthCheck
+    return withContainer(spec, { healthCheck: healthCheck && { ...healthCheck, test: words } })
+  }
+
+  /** Writes all labels that have variables, because a rollback leaves them with older values than its record has. */
+  withLabels(spec: ServiceSpec): ServiceSpec {
+    const templates = this.#findTemplates(spec)
+    if (templates === undefined || spec.annotations === undefined) return spec
+    const annotations = { ...spec.annotations, labels: this.#toLabels(templates.Labels, spec.annotations.labels) }
+    const labels = this.#toLabels(templates.ContainerLabels, containerOf(spec)?.labels ?? {})
+    return withContainer({ ...spec, annotations }, { labels })
+  }
+
+  #toLabels(templates: Labels, labels: Labels): Labels {
+    const present = Object.entries(templates).filter(([key]) => Object.hasOwn(labels, key))
+    return { ...labels, ...Object.fromEntries(present.map(([key, text]) => [key, this.after.expandText(key, text)])) }
+  }
+
+  /** Notes for `checkAuthors` who has had a part in this change of a service. Returns `after`. */
+  attribute(before: ServiceSpec, after: ServiceSpec): ServiceSpec {
+    if (isDeepStrictEqual(before, after)) return after
+    const { view, stack } = this.#draft.writer
+    const ofValues = [...readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())]
+      .filter(([key]) => Object.hasOwn(this.#sources.Stack, key) || Object.hasOwn(this.#record.Sources.Stack, key))
+      .map(([, author]) => author)
+    this.#draft.variableAuthors.set(nameOf({ spec: after }), [...new Set([...this.#record.authors, ...ofValues])])
+    return after
+  }
+
+  /** Gives the draft the record with the new values, and asks about those that are gone. */
+  finish(): void {
+    const { Services, Payloads, Filled, Sources } = this.#record
+    const lines = [
+      ...Services.flatMap(listEnvironmentLines),
+      ...Services.flatMap(listLabelLines),
+      ...Payloads.map(({ Content }) => Content),
+      ...Sources.EnvFiles.flatMap(({ Lines }) => Lines),
+    ]
+    const required = new Set(
+      lines.flatMap(({ Name, Template }) => (Template === undefined ? Name : listRequiredNames(Template))),
+    )
+    const isGone = (name: string): boolean =>
+      Boolean(this.#before.lookup(name)) && this.after.lookup(name) === undefined
+    askAboutEmptyValues(this.#draft, [...required].filter(isGone))
+    const filled = new Set([
+      ...Filled.filter((name) => !isGone(name)),
+      ...Sources.Usage.Mentioned.filter(this.after.lookup),
+    ])
+    this.#draft.variables = { ...this.#record, Sources: this.#sources, Filled: [...filled] }
+  }
+}

@@ -1,0 +1,110 @@
+/** Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Release, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { formatNames, type VariableFile, type VariableSources } from '../../../../shared/api-types/stack-variables.ts'
+import { containerOf } from '../../../service-state.ts'
+import type { Draft } from '../draft.ts'
+import { contentOf, findService } from '../records.ts'
+import { runsOnce } from '../specs.ts'
+import { VariableChange } from './change.ts'
+import { findRunningContent, readRecord, type VariableRecord } from './record.ts'
+
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+/** Returns the services of an earlier release with the current values in their environments and commands. */
+export function keepVariables(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
+  const { view, stack } = draft.writer
+  const record = readRecord(contentOf(view, target))
+  if (record === undefined) {
+    warnOfOldValues(draft, target, entries)
+    return entries
+  }
+  const change = createChange(draft, record, readRecord(findRunningContent(view, stack)) ?? record)
+  const kept = entries.map((entry) =>
+    runsOnce(entry.spec) ? entry : { ...entry, spec: change.attribute(entry.spec, change.withEnvironment(entry.spec)) },
+  )
+  change.finish()
+  if (change.changed.size > 0) {
+    const names = formatNames([...change.changed].sort())
+    draft.warnings.push(
+      `these keep their current values: ${names}; --old-variables gives them those of release ${target.number}`,
+    )
+    if (draft.restored.length > 0) draft.warnings.push('a restored database has the password that it had at that time')
+  }
+  for (const { name } of kept.filter(({ spec }) => !isDeepStrictEqual(change.withLabels(spec), spec)))
+    draft.warnings.push(
+      `the labels of ${name} return to earlier values of variables; "essaim stack env apply ${stack}" gives them the current ones`,
+    )
+  return kept
+}
+
+function createChange(draft: Draft, record: VariableRecord, running: VariableRecord): VariableChange {
+  const sources = withRunningValues(record, running.Sources)
+  const authors = isDeepStrictEqual(sources, record.Sources)
+    ? record.authors
+    : [...new Set([...record.authors, ...running.authors])]
+  return new VariableChange(draft, { ...record, Local: running.Local, authors }, sources)
+}
+
+const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((file) => [file.Name, file]))
+const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
+
+/**
+ * Takes the values of the shell and of local files from the running release. Files in git are part of the code, and
+ * return with it. So does a variable that the running release does not know, and one of the shell that names an image.
+ */
+function withRunningValues({ Sources: earlier, Fixed }: VariableRecord, running: VariableSources): VariableSources {
+  const known = new Set(running.Usage.Mentioned)
+  const runningFiles = toFilesByName(running)
+  const EnvFiles = [...toFilesByName(earlier).values()].map((file) => {
+    const current = runningFiles.get(file.Name) ?? file
+    return isTracked(file) && isTracked(current) ? file : current
+  })
+  const runningNames = new Map(Object.entries(running.Usage.EnvFiles))
+  const names = Object.entries(earlier.Usage.EnvFiles).map(
+    ([file, own]) => [file, [...new Set([...own, ...(runningNames.get(file) ?? [])])]] as const,
+  )
+  const Defaults = withoutHiddenLines([
+    ...running.Defaults.filter((file) => !isTracked(file)),
+    ...earlier.Defaults.map((file) =>
+      isTracked(file) ? file : { ...file, Lines: file.Lines.filter(({ Name }) => !known.has(Name)) },
+    ),
+    ...running.Defaults.filter(isTracked),
+  ])
+  const ofImages = new Set(Fixed.filter(({ Place }) => Place.endsWith('.image')).map(({ Name }) => Name))
+  const returning = Object.entries(earlier.Shell).filter(([name]) => !known.has(name) || ofImages.has(name))
+  return {
+    ...earlier,
+    // What the running release gives to one service must not flow into the env file of another.
+    Usage: { Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])], EnvFiles: Object.fromEntries(names) },
+    Shell: { ...running.Shell, ...Object.fromEntries(returning) },
+    Defaults,
+    EnvFiles,
+  }
+}
+
+/** Otherwise the list would grow with each rollback. */
+function withoutHiddenLines(files: readonly VariableFile[]): readonly VariableFile[] {
+  const seen = new Set<string>()
+  return files.flatMap((file) => {
+    const Lines = file.Lines.filter(({ Name }) => !seen.has(Name))
+    for (const { Name } of Lines) seen.add(Name)
+    return Lines.length > 0 ? { ...file, Lines } : []
+  })
+}
+
+function warnOfOldValues(
+  { writer: { view, stack }, warnings }: Draft,
+  target: Release,
+  entries: readonly Entry[],
+): void {
+  const returning = entries.flatMap(({ name, spec }) => {
+    const current = new Set(containerOf(findService(view, stack, name)?.spec)?.env)
+    return (containerOf(spec)?.env ?? []).filter((entry) => !current.has(entry))
+  })
+  const names = [...new Set(returning.map((entry) => entry.replace(/=.*/s, '')))]
+  if (names.length > 0)
+    warnings.push(
+      `release ${target.number} has no record of its variables, so these get their old values: ${formatNames(names)}`,
+    )
+}

@@ -1,0 +1,72 @@
+/** Records the variables of a deployment, and asks about them. */
+import type { WantedStack } from '../../../../../proto/gen/releases.ts'
+import { ADMIN } from '../../../../shared/access/index.ts'
+import { formatFileKeys, formatNames, parseKey, selectKeys } from '../../../../shared/api-types/stack-variables.ts'
+import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
+import type { Draft } from '../draft.ts'
+import { listServices, MAX_CONTENT_BYTES } from '../records.ts'
+import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+
+/** The leader compares each env file with all names. A larger record is not kept. */
+const MAX_COMPARISONS = 500_000
+/** As many as a stack may have. */
+const STORED_NAMES = 1_000
+
+export const TOO_LARGE =
+  'the release is too large to record its variables, so a rollback to it brings their old values back'
+
+function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
+  const lists = Object.values(Usage.EnvFiles)
+  const names = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + lists.flat().length
+  return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
+}
+
+/** Gives the draft the record of a deployment, and asks about the values that depend on who deploys. */
+export function planVariables(draft: Draft, { variablesJson }: WantedStack): void {
+  if (variablesJson === undefined) return
+  const { view, stack, deployerId } = draft.writer
+  const sent = JSON.parse(variablesJson) as ReleaseVariables
+  if (variablesJson.length > MAX_CONTENT_BYTES || isTooComplex(sent)) {
+    draft.warnings.push(TOO_LARGE)
+    return
+  }
+  const record = {
+    ...sent,
+    Local: Object.fromEntries(Object.entries(sent.Local).map(([key, value]) => [key, hashValue(value)])),
+    Fixed: sent.Fixed.map((use) => (use.Value === undefined ? use : { ...use, Value: hashValue(use.Value) })),
+    authors: deployerId === ADMIN ? [] : [deployerId],
+  }
+  const running = readRecord(findRunningContent(view, stack))
+  askAboutLocalValues(draft, record, running)
+  if (running !== undefined) askAboutEmptyValues(draft, listEmptied(record, running))
+  draft.variables = record
+}
+
+function askAboutLocalValues(draft: Draft, { Local }: VariableRecord, running: VariableRecord | undefined): void {
+  const { view, stack } = draft.writer
+  const changed = Object.keys(Local).filter((key) => Local[key] !== running?.Local[key])
+  if (changed.length === 0) return
+  const what = `${running ? 'new or changed values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
+  const Text = `these ${what}. "essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps them all in the cluster`
+  // Without a record, nobody knows which of them the services have already.
+  const isComparable = running !== undefined || listServices(view, stack).length === 0
+  if (isComparable && Object.keys(readStored(view, stack)).length > 0)
+    draft.questions.push({ ID: 'local-variables', Text })
+  else draft.warnings.push(Text)
+}
+
+/** Includes the values from a colleague's env file that this user lacks. */
+function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord): readonly string[] {
+  const earlier = Map.groupBy(Object.keys(running.Local).map(parseKey), ({ file }) => file)
+  const lost = Sources.EnvFiles.filter(({ State }) => State === 'missing').flatMap(({ Name }) => {
+    const stored = new Set(selectKeys(Sources.Usage, Name, Object.keys(Sources.Stack)).map((key) => parseKey(key).name))
+    return (earlier.get(Name) ?? []).map(({ name }) => name).filter((name) => !stored.has(name))
+  })
+  return [...new Set(Empty).intersection(new Set(running.Filled)).union(new Set(lost))]
+}
+
+export function askAboutEmptyValues({ questions, writer }: Draft, names: readonly string[]): void {
+  if (names.length === 0) return
+  const Text = `these variables had a value, and would be empty: ${formatNames(names)}. Set them with "essaim stack env set ${writer.stack} NAME=value"`
+  questions.push({ ID: 'empty-variables', Text })
+}

@@ -1,0 +1,159 @@
+/** Reads the env files of a project's services, and divides the stack's variables among them. See docs/design/variables.md. */
+import { describeUnused, DOT_ENV, formatNames, type VariableUsage } from '../../api-types/stack-variables.ts'
+import { resolvePath } from '../../base/clean-path.ts'
+import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
+import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
+import { errorAt } from '../errors.ts'
+import { readText, relative } from '../files.ts'
+import { escapeDollars, valueOf } from '../interpolate.ts'
+import type { ComposeFile } from '../load.ts'
+import { listed, parsePairs } from '../merge.ts'
+import type { RunningService } from '../running.ts'
+import { isRecord } from '../schema.ts'
+import { parseBool, parseText, type Tree } from '../values.ts'
+import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironment } from './expand.ts'
+import { findReferences, withIndirectNames, type Reference } from './references.ts'
+
+export interface EnvFile {
+  /** The path from the project's folder. */
+  readonly name: string
+  readonly path: string
+  readonly exists: boolean
+  readonly isRequired: boolean
+  readonly lines: readonly EnvLine[]
+}
+
+/** What the cluster knows about the stack. */
+interface Deployed {
+  readonly usage?: VariableUsage | undefined
+  /** By their names in the file. */
+  readonly running?: ReadonlyMap<string, RunningService>
+}
+
+export const toFileName = ({ folder }: ComposeFile, path: string): string =>
+  relative(folder.workingDir, path).replace(/^\.\//, '')
+
+const listEntries = (service: Tree): readonly Tree[] =>
+  listed(service['env_file']).map((entry) => (isRecord(entry) ? entry : { path: entry }))
+
+/** Returns the absolute paths of all files from which the project may take variables. */
+export function listEnvPaths({ tree, folder, defaults }: ComposeFile): readonly string[] {
+  const entries = Object.values(tree['services'] ?? {})
+    .filter(isRecord)
+    .flatMap(listEntries)
+  return [...new Set([...defaults.keys(), ...entries.map(({ path }) => resolvePath(folder.workingDir, String(path)))])]
+}
+
+function readEnvFile(project: ComposeFile, place: string, entry: Tree): EnvFile {
+  const { folder, environment } = project
+  const path = resolvePath(folder.workingDir, String(entry['path']))
+  const exists = folder.read(path) !== undefined
+  const text = exists ? readText(folder, path) : ''
+  const about = { name: toFileName(project, path), path, exists, isRequired: parseBool(entry['required']) !== false }
+  const format = parseText(entry['format']) ?? ''
+  if (format === '') return { ...about, lines: parseEnvLines(text, path) }
+  if (format !== 'raw') throw errorAt(place, `${place}: format must be raw or left out, not ${format}`)
+  const pairs = Object.entries(parsePairs(parseRawEnvFile(text, environment)))
+  return { ...about, lines: pairs.map(([Name, value]) => ({ Name, Template: escapeDollars(value ?? '') })) }
+}
+
+export class EnvFiles {
+  readonly #project: ComposeFile
+  /** The names to which the files of different services give different values. */
+  readonly #ambiguous: ReadonlySet<string>
+  readonly #isKnown: boolean
+  readonly byService: ReadonlyMap<string, readonly EnvFile[]>
+  /** Each file once. */
+  readonly all: readonly EnvFile[]
+  readonly references: readonly Reference[]
+  readonly usage: VariableUsage
+
+  /** @throws invalid-argument `compose-file` */
+  constructor(project: ComposeFile, services: ReadonlyMap<string, Tree>, deployed: Deployed = {}) {
+    this.#project = project
+    this.#isKnown = deployed.usage !== undefined
+    this.byService = new Map([...services].map(([name, service]) => [name, this.#read(`services.${name}`, service)]))
+    this.all = [...new Map([...this.byService.values()].flat().map((file) => [file.name, file])).values()]
+    this.#ambiguous = findAmbiguous([...this.byService.values()])
+    this.references = findReferences(project)
+    const inFiles = this.all.flatMap(({ lines }) => lines.flatMap(listReferences))
+    const direct = [...this.references.map(({ name }) => name), ...inFiles]
+    this.usage = {
+      Mentioned: [...withIndirectNames(direct, [...project.defaults.values()].flat())].sort(),
+      EnvFiles: Object.fromEntries(this.all.map((file) => [file.name, this.#listReplaced(file, deployed)])),
+    }
+  }
+
+  #read(place: string, service: Tree): readonly EnvFile[] {
+    return listEntries(service).map((entry) => readEnvFile(this.#project, `${place}.env_file`, entry))
+  }
+
+  /** A missing file has the names that it had in the running release, so that a colleague needs no copy. */
+  #listReplaced({ name, exists, lines }: EnvFile, { usage, running }: Deployed): readonly string[] {
+    const earlier = new Map(Object.entries(usage?.EnvFiles ?? {})).get(name) ?? []
+    const names = exists ? lines.map(({ Name }) => Name) : earlier
+    if (name !== DOT_ENV) return names.filter((each) => !this.#ambiguous.has(each))
+    // Earlier versions gave `.env` the variables of the other files too. Its services keep those that all of them have.
+    const readers = [...this.byService].filter(([, files]) => files.some((each) => each.name === DOT_ENV))
+    const environments = readers
+      .flatMap(([key]) => running?.get(key) ?? [])
+      .map(({ container }) => parsePairs(container['Env']))
+    const kept = Object.entries(this.#project.stackVariables).filter(
+      ([key, value]) => environments.length > 0 && environments.every((each) => each[key] === value),
+    )
+    return [...new Set([...names, ...kept.map(([key]) => key)])]
+  }
+
+  fill({ name, lines }: EnvFile): FilledEnvFile {
+    return { lines, stored: selectStored(this.usage, name, this.#project.stackVariables) }
+  }
+
+  /** Returns the variables of these files. @throws invalid-argument `compose-file` */
+  merge(files: readonly EnvFile[], warn?: (text: string) => void): ReadonlyMap<string, string> {
+    const filled = files.map((file) => this.fill(file))
+    return mergeEnvFiles(filled, (name) => valueOf(this.#project.environment, name), { warn })
+  }
+
+  /**
+   * Returns the variables of a service. `environment` takes precedence over `env_file`. A file for which the stack has
+   * variables need not exist. Follows compose-spec, 05-services.md.
+   *
+   * @throws invalid-argument `compose-file`
+   */
+  readEnvironment(place: string, service: Tree, warn?: (text: string) => void): ServiceEnvironment {
+    const files = this.#read(place, service)
+    const missing = files.find((file) => file.isRequired && !file.exists && this.fill(file).stored.size === 0)
+    if (missing !== undefined)
+      throw errorAt(`${place}.env_file`, `${place}.env_file: open ${missing.path}: no such file or directory`, {
+        envFile: missing.name,
+      })
+    const all = [...this.merge(files, warn), ...Object.entries(parsePairs(service['environment']))]
+    return new Map(all.map(([name, value]) => [name, value ?? valueOf(this.#project.environment, name) ?? null]))
+  }
+
+  /** Names the stack's variables that reach no service, or fewer than their author may expect. */
+  listWarnings(variablesOf: string): readonly string[] {
+    const keys = Object.keys(this.#project.stackVariables)
+    const ofFiles = this.all.flatMap((file) => {
+      const { stored } = this.fill(file)
+      const isUnknown = !file.exists && file.isRequired && !this.#isKnown
+      const withheld = keys
+        .filter((key) => !stored.has(key))
+        .filter((key) => (isUnknown ? this.usage.Mentioned.includes(key) : file.lines.some(({ Name }) => Name === key)))
+      if (withheld.length === 0) return []
+      return `${file.name} does not get the stack's ${formatNames(withheld)}, which may be meant for another service; if it should, use "essaim stack env set ${variablesOf} --for ${file.name} NAME=value"`
+    })
+    return [...ofFiles, ...describeUnused(this.usage, keys, variablesOf)]
+  }
+}
+
+function findAmbiguous(filesOfServices: readonly (readonly EnvFile[])[]): ReadonlySet<string> {
+  const lastLines = filesOfServices.flatMap((files) => {
+    const byName = new Map(files.flatMap(({ lines }) => lines).map((line) => [line.Name, line]))
+    return [...byName.values()]
+  })
+  const groups = [...Map.groupBy(lastLines, ({ Name }) => Name)]
+  return new Set(
+    groups.flatMap(([name, lines]) => (new Set(lines.map(({ Template }) => Template)).size > 1 ? name : [])),
+  )
+}

@@ -1,0 +1,215 @@
+/** Describes how a release was made from variables. It leaves out each value that the release does not use. */
+import type { ReleaseRequest } from '../../api-types/releases.ts'
+import { DOT_ENV, parseKey, selectKeys, toFileKey } from '../../api-types/stack-variables.ts'
+import type { ReleaseVariables, VariableFile, VariableSources } from '../../api-types/stack-variables.ts'
+import type { Conversion } from '../conversion.ts'
+import { listReferences, type EnvLine } from '../env-file.ts'
+import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
+import type { ComposeFile, Variables } from '../load.ts'
+import { parsePairs } from '../merge.ts'
+import { nameOf } from '../names.ts'
+import { parseText, tree, type Tree } from '../values.ts'
+import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
+import { Expander, toGeneralVariables } from './expand.ts'
+import { isTemplatePath, withIndirectNames, type Reference } from './references.ts'
+import { findTemplates, listEnvironmentLines, listLabelLines } from './templates.ts'
+
+interface Recording extends Pick<Conversion, 'stack' | 'file' | 'services'> {
+  readonly envFiles: EnvFiles
+  /** Says whether the file at an absolute path is not in git. */
+  readonly isLocal: (path: string) => boolean
+  /** The specs of the services, by their names in the file. */
+  readonly specs: ReadonlyMap<string, Tree>
+  readonly request: Pick<ReleaseRequest, 'Secrets' | 'Configs'>
+}
+
+export interface RecordedVariables {
+  readonly record: ReleaseVariables
+  /** The used values of local files, by the keys under which the stack would give the same release without these files. */
+  readonly localValues: Variables
+}
+
+/** @throws invalid-argument `compose-file` */
+export function recordVariables(recording: Recording): RecordedVariables {
+  const { file, envFiles, services, specs } = recording
+  const isDisabled = (name: string): boolean => name in tree(file.tree['services']) && !services.has(name)
+  // The build of a disabled service may be the base of another.
+  const references = envFiles.references.filter(
+    ({ path: [kind, name, key] }) => kind !== 'services' || key === 'build' || !isDisabled(String(name)),
+  )
+  const sources = selectSources(
+    recording,
+    references.map(({ name }) => name),
+  )
+  const expander = new Expander(sources)
+  const written = file.readTemplates(isTemplatePath)
+  // A step of `pre_start` does not outlive its release.
+  const fixed = references.filter(({ path }) => !isTemplatePath(path) && path[2] !== 'pre_start')
+  const Services = [...specs].map(([key, spec]) =>
+    findTemplates({
+      written: tree(tree(written['services'])[key]),
+      spec,
+      envFiles: envFiles.byService.get(key)?.map(({ name }) => name) ?? [],
+      expander,
+      onFixed: (at, names) =>
+        void fixed.push(...names.map((name) => ({ name, path: ['services', key, ...at], hasDefault: true }))),
+    }),
+  )
+  const Payloads = findPayloads(recording, written)
+  const lines = [
+    ...Services.flatMap(listEnvironmentLines),
+    ...Services.flatMap(listLabelLines),
+    ...Payloads.map(({ Content }) => Content),
+  ]
+  const record = {
+    // The secret of a build must not stay in the cluster.
+    Sources: selectSources(recording, lines.flatMap(listReferences)),
+    Services,
+    Payloads,
+    Fixed: toFixed(file, fixed, expander),
+    Local: Object.fromEntries(
+      listLocalLines([...sources.Defaults, ...sources.EnvFiles]).map(({ key, template }) => [key, template]),
+    ),
+    Filled: envFiles.usage.Mentioned.filter((name) => expander.lookup(name)),
+    Empty: listEmpty(references, sources, expander),
+  }
+  return { record, localValues: listLocalValues(recording, sources, expander) }
+}
+
+/** Returns the lines of `.env` that neither the stack nor the shell replaces. */
+function listDefaultLines({ defaults, shell, stackVariables }: ComposeFile): readonly EnvLine[] {
+  const outer = { ...shell, ...toGeneralVariables(stackVariables) }
+  return [...defaults.values()].flat().filter(({ Name }) => valueOf(outer, Name) === undefined)
+}
+
+/** Returns the sources of these names, and of the env files. A line in git stays although the stack replaces it, for the day when that ends. */
+function selectSources(recording: Recording, wanted: readonly string[]): VariableSources {
+  const { file, envFiles, isLocal } = recording
+  const toFile = (path: string, lines: readonly EnvLine[]): VariableFile => ({
+    Name: toFileName(file, path),
+    State: isLocal(path) ? 'local' : 'tracked',
+    Lines: lines.map(({ place: _place, ...line }) => line),
+  })
+  const EnvFiles = envFiles.all.map((each): VariableFile =>
+    each.exists ? toFile(each.path, listUsedLines(recording, each)) : { Name: each.name, State: 'missing', Lines: [] },
+  )
+  const effective = new Set(listDefaultLines(file))
+  const names = withIndirectNames(
+    [...wanted, ...EnvFiles.flatMap(({ Lines }) => Lines.flatMap(listReferences))],
+    [...effective],
+  )
+  const Defaults = [...file.defaults].map(([path, lines]) =>
+    toFile(
+      path,
+      lines.filter((line) => names.has(line.Name) && (effective.has(line) || !isLocal(path))),
+    ),
+  )
+  const general = toGeneralVariables(file.stackVariables)
+  const ofFiles = new Set(
+    EnvFiles.flatMap(({ Name }) => selectKeys(envFiles.usage, Name, Object.keys(file.stackVariables))),
+  )
+  const stored = Object.entries(file.stackVariables).filter(
+    ([key]) => ofFiles.has(key) || names.has(parseKey(key).name),
+  )
+  const ofShell = [...names].flatMap((name) => {
+    const value = valueOf(file.shell, name)
+    return value === undefined || Object.hasOwn(general, name) ? [] : [[name, value] as const]
+  })
+  return {
+    Usage: envFiles.usage,
+    Stack: Object.fromEntries(stored),
+    Shell: Object.fromEntries(ofShell),
+    Defaults,
+    EnvFiles,
+  }
+}
+
+/** Leaves out the lines of a local file that the stack, `environment` or a later file replaces for every service. */
+function listUsedLines({ envFiles, services, isLocal }: Recording, file: EnvFile): readonly EnvLine[] {
+  if (!isLocal(file.path)) return file.lines
+  const referenced = new Set(envFiles.all.flatMap(({ lines }) => lines.flatMap(listReferences)))
+  const replacedByService = [...envFiles.byService].flatMap(([key, files]) => {
+    const index = files.findLastIndex(({ name }) => name === file.name)
+    if (index < 0) return []
+    const later = files.slice(index + 1).flatMap(({ lines }) => lines.filter(({ Template }) => Template !== undefined))
+    return new Set([...Object.keys(parsePairs(services.get(key)?.['environment'])), ...later.map(({ Name }) => Name)])
+  })
+  const { stored } = envFiles.fill(file)
+  const isUsed = (name: string): boolean => referenced.has(name) || replacedByService.some((names) => !names.has(name))
+  return file.lines.filter(({ Name }) => !stored.has(Name) && isUsed(Name))
+}
+
+function findPayloads({ stack, request }: Recording, written: Tree): ReleaseVariables['Payloads'] {
+  return (['secret', 'config'] as const).flatMap((Kind) =>
+    Object.entries(tree(written[`${Kind}s`])).flatMap(([key, value]): ReleaseVariables['Payloads'] => {
+      const { name: Name } = nameOf(`${Kind}s`, key, tree(value), stack)
+      const sent = Kind === 'secret' ? request.Secrets : request.Configs
+      if (!sent.some((each) => each.Name === Name && each.Data !== undefined)) return []
+      const Template = parseText(tree(value)['content'])
+      if (Template !== undefined)
+        return listNames(Template).length > 0 ? [{ Kind, Name, Content: { Name, Template } }] : []
+      const variable = parseText(tree(value)['environment'])
+      return variable === undefined ? [] : [{ Kind, Name, Content: { Name: variable } }]
+    }),
+  )
+}
+
+/** Names one place for each variable. */
+function toFixed(file: ComposeFile, references: readonly Reference[], { lookup }: Expander): ReleaseVariables['Fixed'] {
+  const lines = listDefaultLines(file)
+  const general = toGeneralVariables(file.stackVariables)
+  const places = new Map<string, string>()
+  for (const { name, path } of references)
+    for (const each of withIndirectNames([name], lines)) places.set(each, places.get(each) ?? formatPlace(path))
+  return [...places].map(([Name, Place]) => {
+    const Value = lookup(Name)
+    return { Name, Place, IsStored: Object.hasOwn(general, Name), ...(Value !== undefined && { Value }) }
+  })
+}
+
+function listEmpty(
+  references: readonly Reference[],
+  { Stack, Defaults, EnvFiles }: VariableSources,
+  { lookup }: Expander,
+): readonly string[] {
+  const lines = [...Defaults, ...EnvFiles].flatMap(({ Lines }) => Lines)
+  const inFiles = lines.flatMap(({ Template = '' }) => listRequiredNames(Template))
+  const required = new Set([
+    ...references.filter(({ hasDefault }) => !hasDefault).map(({ name }) => name),
+    ...inFiles.filter((name) => lines.every(({ Name }) => Name !== name)),
+  ])
+  const general = toGeneralVariables(Stack)
+  return [...required].filter((name) => !lookup(name) && !Object.hasOwn(general, name))
+}
+
+function listLocalLines(files: readonly VariableFile[]) {
+  return files
+    .filter(({ State }) => State === 'local')
+    .flatMap(({ Name: file, Lines }) =>
+      Lines.flatMap(({ Name: name, Template: template }) =>
+        template === undefined ? [] : { file, name, template, key: toFileKey(file, name) },
+      ),
+    )
+}
+
+function listLocalValues(
+  { envFiles }: Recording,
+  { Defaults, EnvFiles }: VariableSources,
+  { lookup }: Expander,
+): Variables {
+  const inOtherFiles = new Set(
+    envFiles.all.flatMap(({ name, lines }) => (name === DOT_ENV ? [] : lines.map(({ Name }) => Name))),
+  )
+  const toKey = (file: string, name: string): string =>
+    file === DOT_ENV && !inOtherFiles.has(name) ? name : toFileKey(file, name)
+  const values = new Map<string, string>()
+  for (const file of EnvFiles) {
+    // A line may refer to those of the files before it.
+    const ofService =
+      [...envFiles.byService.values()].find((files) => files.some(({ name }) => name === file.Name)) ?? []
+    const merged = envFiles.merge(ofService.slice(0, ofService.findIndex(({ name }) => name === file.Name) + 1))
+    for (const { name } of listLocalLines([file])) values.set(toKey(file.Name, name), merged.get(name) ?? '')
+  }
+  for (const { name } of listLocalLines(Defaults)) values.set(toKey(DOT_ENV, name), lookup(name) ?? '')
+  return Object.fromEntries(values)
+}

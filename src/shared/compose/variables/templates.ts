@@ -1,0 +1,125 @@
+/**
+ * Finds the parts of a service that the cluster can give new values. A template counts only if it gives exactly what the
+ * spec has. So no rule of the conversion has to be repeated here.
+ */
+import type { ServiceTemplates, VariableLine } from '../../api-types/stack-variables.ts'
+import { EssaimError } from '../../base/errors.ts'
+import { listReferences } from '../env-file.ts'
+import { listNames, type Path } from '../interpolate.ts'
+import { isSame } from '../meanings.ts'
+import { listed, parsePairs } from '../merge.ts'
+import { parseLabels, tree, type Tree } from '../values.ts'
+import { formatEntry, type Expander } from './expand.ts'
+
+export interface TemplateSearch {
+  /** The service in the file, with its variables as they were written. */
+  readonly written: Tree
+  readonly spec: Tree
+  readonly envFiles: readonly string[]
+  readonly expander: Expander
+  /** Gets the variables of a key of the service for which there is no template. */
+  readonly onFixed: (key: Path, names: readonly string[]) => void
+}
+
+const containerOf = (spec: Tree): Tree => tree(tree(spec['TaskTemplate'])['ContainerSpec'])
+
+/** A text is invalid if it was divided at a `=` within `${…}`. */
+function unlessInvalid<T>(expand: () => T): T | undefined {
+  try {
+    return expand()
+  } catch (error) {
+    if (error instanceof EssaimError) return undefined
+    throw error
+  }
+}
+
+export function findTemplates(search: TemplateSearch): ServiceTemplates {
+  const { written, spec, envFiles } = search
+  const ofContainer = parseLabels(written['labels'])
+  const { test } = tree(written['healthcheck'])
+  // Routes are copied from `labels`.
+  const ofService = { ...ofContainer, ...parseLabels(tree(written['deploy'])['labels']) }
+  return {
+    Name: String(spec['Name']),
+    EnvFiles: envFiles,
+    ...findEnvironment(search),
+    Commands: [
+      ...findCommand(search, 'entrypoint', written['entrypoint'], ['Command']),
+      // With an empty entrypoint, the command takes its place.
+      ...findCommand(search, 'command', written['command'], ['Args', 'Command']),
+      ...findCommand(search, 'healthcheck', typeof test === 'string' ? ['CMD-SHELL', test] : test, ['Test']),
+    ],
+    Labels: findLabels(search, ofService, parseLabels(spec['Labels'])),
+    ContainerLabels: findLabels(search, ofContainer, parseLabels(containerOf(spec)['Labels'])),
+  }
+}
+
+function findEnvironment(search: TemplateSearch): Pick<ServiceTemplates, 'Environment' | 'Literals'> {
+  const { written, spec, expander, onFixed } = search
+  const entries = new Set(listed(containerOf(spec)['Env']))
+  const Environment: VariableLine[] = []
+  const Literals: string[] = []
+  for (const [Name, Template] of Object.entries(parsePairs(written['environment']))) {
+    const line = Template === null ? { Name } : { Name, Template }
+    const names = listReferences(line)
+    const entry = unlessInvalid(() => formatEntry(Name, expander.expandLine(line) ?? null))
+    if (names.length > 0 && entries.has(entry)) {
+      Environment.push(line)
+      continue
+    }
+    Literals.push(Name)
+    onFixed(['environment'], [...listNames(Name), ...names])
+  }
+  return { Environment, Literals }
+}
+
+function findCommand(
+  { spec, expander, onFixed }: TemplateSearch,
+  key: string,
+  written: unknown,
+  fields: readonly ServiceTemplates['Commands'][number]['Field'][],
+): ServiceTemplates['Commands'] {
+  const Words = listed(written).map(String)
+  const names = Words.flatMap(listNames)
+  if (names.length === 0) return []
+  const actual = { ...containerOf(spec), ...tree(containerOf(spec)['Healthcheck']) }
+  const found = fields
+    .map((Field) => ({ Field, Words, IsLine: typeof written === 'string' }))
+    .find((command) =>
+      isSame(
+        unlessInvalid(() => expander.expandCommand(command)),
+        actual[command.Field] ?? null,
+      ),
+    )
+  if (found !== undefined) return [found]
+  onFixed([key], names)
+  return []
+}
+
+type Labels = Readonly<Record<string, string>>
+
+function findLabels({ expander, onFixed }: TemplateSearch, written: Labels, actual: Labels): Labels {
+  const templates = new Map<string, string>()
+  for (const [writtenKey, template] of Object.entries(written)) {
+    onFixed(['labels'], listNames(writtenKey))
+    const key = unlessInvalid(() => expander.expandText('labels', writtenKey)) ?? ''
+    if (listNames(template).length === 0 || !Object.hasOwn(actual, key)) continue
+    if (unlessInvalid(() => expander.expandText(key, template)) === actual[key]) templates.set(key, template)
+    else onFixed(['labels'], listNames(template))
+  }
+  return Object.fromEntries(templates)
+}
+
+/** Returns the templates of a service's environment and commands. Their variables keep their values in a rollback. */
+export function listEnvironmentLines({ Environment, Commands }: ServiceTemplates): readonly VariableLine[] {
+  return [
+    ...Environment,
+    ...Commands.flatMap(({ Field, Words }) => Words.map((Template) => ({ Name: Field, Template }))),
+  ]
+}
+
+export function listLabelLines({ Labels, ContainerLabels }: ServiceTemplates): readonly VariableLine[] {
+  return [Labels, ContainerLabels]
+    .flatMap((labels) => Object.entries(labels))
+    .map(([Name, Template]) => ({ Name, Template }))
+}

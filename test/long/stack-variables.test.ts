@@ -1,0 +1,114 @@
+/** Variables and the questions before a mistake, with real checkouts, a terminal, previews and the dashboard. */
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
+import { GitScene, siteFiles } from '../kit/git.ts'
+
+let scene: GitScene
+
+const SETTINGS = `    env_file: .env.production
+    secrets: [token]
+secrets: { token: { environment: TOKEN } }
+`
+const GIT = 'git -c user.name=Bob -c user.email=bob@example.org'
+
+const run = (script: string): Promise<string> => scene.run(`exec 2>&1\n${script}`)
+const atTerminal = (answer: string, command: string): string => `echo ${answer} | script -qec '${command}' /dev/null`
+const readState = (): Promise<string> =>
+  scene.host.docker('exec', 'shop_web.1', 'sh', '-c', 'echo $(cat /www/index.html) $KEY $(cat /run/secrets/token)')
+async function listQuestions(folder: string): Promise<readonly string[]> {
+  return (await run(`cd ${folder}; essaim stack diff shop`)).match(/(?<=This needs --confirm )\S+(?=\.)/g) ?? []
+}
+
+before(async () => {
+  scene = await GitScene.start('vars')
+  scene.commit('shop', { ...siteFiles('shop.example.org', 'one', SETTINGS), '.gitignore': '.env*' })
+  await run(
+    'git clone -q shop.git mine; git clone -q shop.git old; echo KEY=k1 >mine/.env.production; echo TOKEN=t1 >mine/.env',
+  )
+})
+after(() => scene[Symbol.asyncDispose]())
+
+test('the first deployment offers to store local values, and a colleague then needs no env file', async () => {
+  assert.match(
+    await run(`cd mine; ${atTerminal('y', 'essaim stack deploy shop')}`),
+    /TOKEN \(\.env\); KEY \(\.env.production\)[^]*now keeps/,
+  )
+  assert.equal(await run('cd old; essaim stack deploy shop'), 'Nothing to change in shop.')
+  await run('echo DEBUG=1 >old/.env.production')
+  assert.deepEqual(await listQuestions('old'), ['local-variables'])
+  await run('rm old/.env.production')
+})
+
+test('an old checkout and another project ask, and a shallow clone and an amended commit do not', async () => {
+  await run(`cd mine; echo two >site/index.html; ${GIT} commit -qam 'Say two'; essaim stack deploy shop`)
+  assert.match(await run('essaim stack history shop'), /complete +Bob +Say two\n.*complete +Ada/)
+  assert.deepEqual(await listQuestions('old'), ['missing-commit'])
+  await run(
+    `git clone -q --depth 1 file://$PWD/shop.git shallow; mkdir blog; cd mine; echo 2 >site/index.html; ${GIT} commit -qa --amend -m Two`,
+  )
+  for (const folder of ['shallow', 'mine']) assert.deepEqual(await listQuestions(folder), [])
+  scene.users.write('blog/compose.yaml', 'services: { web: { image: "base:1" } }')
+  assert.deepEqual(await listQuestions('blog'), ['other-project', 'lost-domain:shop.example.org'])
+})
+
+test('a variable is applied without a checkout, and a rollback keeps it', async () => {
+  assert.doesNotMatch(await run('essaim stack env set --apply shop KEY=k2 TOKEN=t2'), /Build/)
+  assert.equal(await readState(), 'two k2 t2')
+  assert.match(await run('essaim stack rollback shop 1'), /keep their current values: KEY/)
+  assert.equal(await readState(), 'one k2 t2')
+})
+
+test('the dashboard changes and applies a variable', async () => {
+  await using browser = await TestBrowser.start()
+  using dashboard = await LocalDashboard.start(['-H', `unix://${scene.host.socket}`])
+  const page = await browser.open(await dashboard.link())
+  const press = (name: string) => page.getByRole('button', { name, exact: true }).first().click()
+  await page.goto(`${dashboard.origin}/#/stacks/shop?tab=variables`)
+  await press('Change')
+  await page.getByLabel('Value').fill('k3')
+  await press('Save')
+  await page.getByRole('dialog').waitFor({ state: 'detached' })
+  assert.deepEqual(await findViolations(page), [])
+  await press('Apply to the services')
+  await press('Apply')
+  await page.getByRole('row', { name: /Release 5.*Complete.*\(Ada\).*variables: web/ }).waitFor()
+  assert.equal(await readState(), 'one k3 t2')
+  assert.deepEqual(browser.faults, [])
+})
+
+test('stack rm asks at a terminal', async () => {
+  assert.match(
+    await run(`${atTerminal('n', 'essaim stack rm shop')} || true`),
+    /Remove shop_web[^]*Nothing was removed/,
+  )
+  assert.match(await run(atTerminal('y', 'essaim stack rm shop')), /Removing service shop_web/)
+})
+
+const STACK = 'a-stack-with-a-long-name'
+const toFiles = (image: string) => ({
+  'compose.yaml': `services:
+  a-service-with-a-rather-long-name: { image: "${image}", scale: 0, env_file: app.env, secrets: [a-secret-with-a-rather-long-name] }
+secrets: { a-secret-with-a-rather-long-name: { content: x } }`,
+})
+
+test('variables that were applied to a stack from git are no change by hand', async () => {
+  scene.commit(STACK, toFiles('base:1'))
+  await run(`essaim stack grant ${STACK} --image base; essaim stack env set ${STACK} HOSTS=a
+    essaim stack deploy ${scene.flags(STACK)} ${STACK}; essaim stack env set --apply ${STACK} HOSTS=b`)
+  assert.deepEqual((await scene.read(STACK)).Drift, [])
+})
+
+test('a preview of a long branch gets names that fit, and its own host in its variables', async () => {
+  await run(`essaim stack update --previews 'preview/*' --preview-domain '*.example.org' ${STACK}`)
+  const { Stack, Error = '' } = await scene.push(STACK, { README: '' }, 'preview/a-branch-with-a-very-long-name')
+  assert.match(Error, /essaim stack env set --previews a-stack-with-a-long-name --for app.env/)
+  await run(`essaim stack env set --apply --previews ${STACK} 'HOSTS=https://\${PREVIEW_HOST}'`)
+  assert.match(await run(`essaim stack export ${Stack}`), /HOSTS: "?https:\/\/a-branch-with-a-very.example.org/)
+})
+
+test('a commit whose image is not there yet is deployed later by itself', async () => {
+  assert.equal((await scene.push(STACK, toFiles('base:2'))).State, 'refused')
+  await run('docker tag base:1 base:2')
+  await scene.until(STACK, 'main', ({ State }) => State === 'complete')
+})

@@ -1,0 +1,299 @@
+/** Compose projects go the whole way to the leader, which gives them other values of their variables. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { wantedStackFromJson } from '../../../../../src/api/convert/releases.ts'
+import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
+import {
+  findRunningContent,
+  readRecord,
+  readStored,
+} from '../../../../../src/manager/stacks/releases/variables/record.ts'
+import { SentRelease } from '../../../../../src/shared/api-types/routes/releases.ts'
+import { loadComposeFiles } from '../../../../../src/shared/compose/load.ts'
+import { toRelease } from '../../../../../src/shared/compose/release.ts'
+import { NOTHING_RUNS } from '../../../../../src/shared/compose/running.ts'
+import { toRequest, toRollback } from '../../../../sim/release-scene.ts'
+import { Team, wantedBy } from '../../../shared/access/team.ts'
+
+type Texts = Readonly<Record<string, string>>
+
+interface Project {
+  readonly services: Readonly<Record<string, object>>
+  readonly secrets?: object
+  /** Only `tracked.env` is in git. */
+  readonly files?: Texts
+  readonly shell?: Texts
+}
+
+const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: true } })
+
+function convert(
+  { scene }: Team,
+  { services, secrets, files, shell = {} }: Project,
+  stackVariables = readStored(scene.view, 'shop'),
+) {
+  const idle = Object.entries(services).map(([name, keys]) => [name, { image: 'app:1', scale: 0, ...keys }] as const)
+  const all: Texts = { ...files, 'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets }) }
+  const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
+  const file = loadComposeFiles(['compose.yaml'], {
+    folder: { workingDir: '/', home: '/', read },
+    environment: shell,
+    stackVariables,
+  })
+  const running = { ...NOTHING_RUNS, variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage }
+  return toRelease(file, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })
+}
+
+function toDeployment(team: Team, project: Project, more: SentRelease = {}): ReleaseRequest {
+  const sent = SentRelease.parse({ ...convert(team, project).request, ...more })
+  const { networks } = wantedBy(toRequest({ services: { web: {} } }))
+  const value = { ...wantedStackFromJson('shop', sent, 50), networks }
+  return { ...APPLY, confirmed: ['local-variables'], target: { $case: 'wanted', value } }
+}
+
+const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
+const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
+const listQuestions = async ({ scene }: Team, request: ReleaseRequest) =>
+  (await scene.plan(request)).Questions.map(({ ID }) => ID)
+const route = (host: string) => ({ labels: { 'traefik.http.routers.r.rule': `Host(\`${host}\`)` }, expose: [80] })
+
+const name = fc.constantFrom('A', 'B', 'C', 'D')
+const template = fc.oneof(
+  fc.constantFrom('plain', 'other', '$$A'),
+  fc.tuple(name, fc.constantFrom('', ':-none', ':+yes', ':-$B')).map(([each, rest]) => `x\${${each}${rest}}y`),
+)
+const envFile = fc.dictionary(name, template).map((lines) =>
+  Object.entries(lines)
+    .map((line) => line.join('='))
+    .join('\n'),
+)
+const service = fc.record(
+  {
+    environment: fc.dictionary(name, fc.option(template)),
+    env_file: fc.shuffledSubarray(['.env', 'web.env', 'tracked.env']),
+    command: fc.oneof(template, fc.tuple(template)),
+    healthcheck: fc.record({ test: template }),
+    labels: fc.record({ note: template }),
+    secrets: fc.constant(['key']),
+  },
+  { requiredKeys: [] },
+)
+const value = fc.constantFrom('one', 'two words', 'pa$A', '{{x}}', '')
+const project = fc.record({
+  services: fc.record({ web: service, db: service }),
+  secrets: fc.record({ key: fc.record({ content: template }) }),
+  files: fc.record({ '.env': envFile, 'web.env': envFile, 'tracked.env': envFile }),
+  shell: fc.dictionary(name, value, { maxKeys: 1 }),
+})
+const stored = fc.dictionary(fc.constantFrom('A', 'B', 'C', 'NEW', 'web.env:A', 'tracked.env:NEW'), value, {
+  maxKeys: 3,
+})
+const RUNS = { seed: Number(process.env['SEED'] ?? 1), numRuns: process.env['SEED'] ? 400 : 40 }
+
+test('applying variables gives the same services as a deployment with them', async () => {
+  let applied = 0
+  const property = fc.asyncProperty(project, stored, stored, async (files, first, second) => {
+    const team = await Team.start()
+    await team.setVariables('admin', first)
+    await deploy(team, files)
+    await team.setVariables('admin', second)
+    if ((await team.scene.deploy(APPLY)).Origin === 'variables') applied += 1
+    const { Changes, Questions } = await team.scene.plan(toDeployment(team, files))
+    assert.deepEqual([Changes.filter(({ Kind }) => Kind === 'service'), Questions], [[], []])
+  })
+  await fc.assert(property, RUNS)
+  assert.ok(applied > RUNS.numRuns / 4)
+})
+
+test('storing the values of local files changes no service, and leaves none of them in use', async () => {
+  const team = await Team.start()
+  const property = fc.property(project, (generated) => {
+    // The stack's variables win over the shell's, and over references within the files.
+    const plain = Object.entries(generated.files).map(([path, text]) => [path, text.replaceAll('$', '')] as const)
+    const files = { ...generated, files: Object.fromEntries(plain), shell: {} }
+    const { request, localValues } = convert(team, files)
+    const after = convert(team, files, localValues)
+    assert.deepEqual(
+      [after.request.Services, after.request.Secrets, after.localValues],
+      [request.Services, request.Secrets, {}],
+    )
+  })
+  fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns * 3 })
+})
+
+test('once a stack has variables, a new or changed value from a local file needs consent', async () => {
+  const team = await Team.start()
+  const services = { web: { env_file: ['.env', 'tracked.env'], environment: { MODE: 'live' } } }
+  const withFiles = (local: string, tracked = '') =>
+    toDeployment(team, { services, files: { '.env': local, 'tracked.env': tracked } })
+  const first = await team.scene.plan(withFiles('DEBUG=hush'))
+  assert.deepEqual(first.Questions, [])
+  assert.match(first.Warnings.join(), /not in git: DEBUG \(\.env\)/)
+  await team.scene.deploy(withFiles('DEBUG=hush'))
+  await team.setVariables('admin', { KEY: 'k' })
+  assert.deepEqual(await listQuestions(team, withFiles('DEBUG=hush\nKEY=mine\nMODE=dev', 'NEW=1')), [])
+  for (const local of ['DEBUG=1', 'DEBUG=hush\nNEW=1'])
+    assert.deepEqual(await listQuestions(team, withFiles(local)), ['local-variables'])
+  assert.deepEqual(await listQuestions(team, toDeployment(team, { services, files: { 'tracked.env': '' } })), [
+    'empty-variables',
+  ])
+})
+
+test('each env file gets its own variables of the stack, also for a colleague who lacks it', async () => {
+  const team = await Team.start()
+  const services = { web: { env_file: 'web.env' }, db: { env_file: 'db.env' } }
+  const files = { 'web.env': 'KEY=a\nPASSWORD=a', 'db.env': 'ROOT=b\nPASSWORD=b' }
+  await team.setVariables('admin', { KEY: 'k', ROOT: 'r', PASSWORD: 'p', TYPO: 't', 'db.env:PASSWORD': 'd' })
+  assert.match(
+    convert(team, { services, files }).warnings.join('\n'),
+    /web.env does not get the stack's PASSWORD.*\nno service uses .*: PASSWORD, TYPO/,
+  )
+  await deploy(team, { services, files })
+  assert.deepEqual(
+    [envOf(team, 'web'), envOf(team, 'db')],
+    [
+      ['KEY=k', 'PASSWORD=a'],
+      ['PASSWORD=d', 'ROOT=r'],
+    ],
+  )
+  await team.setVariables('admin', { 'web.env:PASSWORD': 'a' })
+  const { Changes, Questions } = await team.scene.plan(toDeployment(team, { services }))
+  assert.deepEqual([Changes, Questions], [[], []])
+})
+
+test("a project's only env file gets new variables, but not those of another service", async () => {
+  const team = await Team.start()
+  await team.setVariables('admin', { SMTP: 's', ROOT: 'r' })
+  await deploy(team, { services: { web: { env_file: '.env.production' }, db: { environment: ['ROOT'] } } })
+  assert.deepEqual([envOf(team, 'web'), envOf(team, 'db')], [['SMTP=s'], ['ROOT=r']])
+})
+
+test('a rollback keeps the values of the stack, the shell and local files, and returns those in git', async () => {
+  const team = await Team.start()
+  const web = { image: 'app:$TAG', env_file: ['web.env', 'tracked.env'], environment: ['URL=db://$KEY', 'CI', 'TAG'] }
+  for (const version of ['1', '2']) {
+    await team.setVariables('admin', { KEY: version })
+    const files = { 'web.env': `LOCAL=${version}`, 'tracked.env': `CODE=${version}` }
+    await deploy(team, { services: { web }, files, shell: { CI: version, TAG: version } })
+  }
+  assert.match((await team.scene.plan(toRollback(1))).Warnings.join(), /keep their current values: CI, LOCAL, URL;/)
+  await team.scene.deploy(toRollback(0))
+  assert.deepEqual(envOf(team, 'web'), ['CI=2', 'CODE=1', 'LOCAL=2', 'TAG=1', 'URL=db://2'])
+  await assert.rejects(team.scene.plan(toRollback(1)), /differs only in the values of variables/)
+  await team.scene.deploy(
+    ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number: 1, oldVariables: true } } }),
+  )
+  assert.deepEqual(envOf(team, 'web'), ['CI=1', 'CODE=1', 'LOCAL=1', 'TAG=1', 'URL=db://1'])
+})
+
+test('a stack without a record gets no question, and a rollback to such a release says what returns', async () => {
+  const team = await Team.start()
+  await team.setVariables('admin', { KEY: 'old' })
+  const files = { services: { web: { env_file: '.env' } }, files: { '.env': 'DEBUG=0' } }
+  const request = toDeployment(team, files)
+  await team.scene.deploy({
+    ...request,
+    target: { $case: 'wanted', value: { ...wantedBy(request), variablesJson: undefined } },
+  })
+  await team.setVariables('admin', { KEY: 'new' })
+  await assert.rejects(team.scene.plan(APPLY), { code: 'needs-deployment' })
+  await team.scene.deploy({ ...toDeployment(team, files), confirmed: [] })
+  assert.match((await team.scene.plan(toRollback(1))).Warnings.join(), /get their old values: KEY/)
+})
+
+test('a forgotten variable asks only if it had a value', async () => {
+  const team = await Team.start()
+  const services = { web: { environment: { A: '${KEY}', B: '${NEVER}', C: '${LEVEL:-info}' } } }
+  await deploy(team, { services, shell: { KEY: 'k', LEVEL: 'debug' } })
+  assert.deepEqual(await listQuestions(team, toDeployment(team, { services, shell: { KEY: 'other' } })), [])
+  for (const shell of [{}, { KEY: '' }])
+    assert.deepEqual(await listQuestions(team, toDeployment(team, { services, shell })), ['empty-variables'])
+  await team.setVariables('admin', { KEY: '' })
+  assert.deepEqual(await listQuestions(team, toDeployment(team, { services })), [])
+})
+
+test('applying keeps changes by hand, and names a variable that needs a deployment', async () => {
+  const team = await Team.start()
+  await team.setVariables('admin', { KEY: 'old', DEBUG: '1' })
+  await deploy(team, { services: { web: { hostname: '$NAME', env_file: 'web.env' } }, shell: { NAME: 'hush' } })
+  assert.doesNotMatch(findRunningContent(team.scene.view, 'shop').variablesJson!, /hush/)
+  await team.scene.update('shop_web', (spec) => withContainer(spec, { env: [...containerOf(spec)!.env, 'HAND=1'] }))
+  await team.scene.run(20_000)
+  await team.setVariables('admin', { NAME: 'other' })
+  await assert.rejects(team.scene.plan(APPLY), /only a deployment can change NAME in services.web.hostname/)
+  await team.setVariables('admin', { KEY: 'new' }, ['DEBUG'])
+  await team.scene.deploy({ ...APPLY, confirmed: ['partial-variables'] })
+  assert.deepEqual(envOf(team, 'web'), ['HAND=1', 'KEY=new'])
+})
+
+test("a deployer's templates and values get no rights of an admin who applies variables or goes back", async () => {
+  const team = await Team.start()
+  const planted = toDeployment(team, { services: { web: { environment: ['KEY'] } } })
+  await team.as('mallory', (scene) => scene.deploy(planted))
+  await team.setVariables('admin', { KEY: 'new' })
+  assert.equal((await team.scene.deploy(APPLY)).Origin, 'variables')
+
+  const services = { web: { volumes: ['/etc:/host'], command: ['$KEY'] } }
+  await deploy(team, { services })
+  await deploy(team, { services: { web: { ...services.web, image: 'app:2' } } })
+  await team.setVariables('mallory', { KEY: 'mallory' })
+  await assert.rejects(team.scene.plan(APPLY), { code: 'deployer-variables' })
+  assert.deepEqual(await listQuestions(team, toRollback(0)), ['trust-deployer:shop_web'])
+
+  // She deploys another service, with a record that speaks of the admin's.
+  const { Variables } = convert(team, { services: { web: { command: ['${TRAP:+mallory}'] } } }).request
+  const forged = toDeployment(team, { services: { other: {} } }, { Variables: Variables! })
+  await team.as('mallory', (scene) => scene.deploy(forged))
+  await team.setVariables('admin', { KEY: 'new', TRAP: '1' })
+  assert.deepEqual(await listQuestions(team, APPLY), ['trust-deployer:shop_web'])
+})
+
+test("a deployer's template cannot become a route for a host that was not granted", async () => {
+  const team = await Team.start()
+  await team.scene.write((view) => {
+    const user = view.get('user', 'mallory')!
+    view.update('user', {
+      ...user,
+      spec: { ...user.spec!, grants: { ...user.spec!.grants, Domains: { values: ['shop.test'] } } },
+    })
+  })
+  await team.as('mallory', () => deploy(team, { services: { web: route('${KEY:+bank.}shop.test') } }))
+  await team.setVariables('admin', { KEY: 'new' })
+  assert.ok((await listQuestions(team, APPLY)).includes('trust-deployer:shop_web'))
+})
+
+test('templates that expand without end are refused', async () => {
+  const team = await Team.start()
+  const lines = Array.from({ length: 40 }, (_, at) => `V${at + 1}=$V${at}$V${at}`)
+  await deploy(team, { services: { web: { env_file: 'web.env' } }, files: { 'web.env': lines.join('\n') } })
+  await team.setVariables('admin', { V0: 'x' })
+  await assert.rejects(team.scene.plan(APPLY), { code: 'release-too-large' })
+})
+
+test('a lost domain and a renamed service are asked about together, and a pruned one is not', async () => {
+  const team = await Team.start()
+  await deploy(team, { services: { web: route('shop.test'), api: route('api.test') } })
+  const mistaken = toDeployment(team, { services: { app: route('shop.test'), api: {} } })
+  await assert.rejects(team.scene.begin(mistaken), /lost-domain:api.test and old-service:shop_web were not confirmed/)
+  const renamed = toDeployment(team, { services: { app: route('shop.test'), api: route('api.test') } }, { Prune: true })
+  assert.deepEqual(await listQuestions(team, renamed), [])
+})
+
+test('a secret with the longest name gets further versions', async () => {
+  const team = await Team.start()
+  const key = 'k'.repeat(59)
+  for (const content of ['one', 'two', 'three', 'three'])
+    await deploy(team, { services: { web: { secrets: [key] } }, secrets: { [key]: { content } } })
+  assert.match(containerOf(team.scene.service('shop_web')?.spec)!.secrets[0]!.objectName, /^shop_k{48}\w{8}_v3$/)
+})
+
+test('a project with its own Traefik is told how to do without', async () => {
+  const services = { proxy: { image: 'traefik:3', command: ['--providers.docker'] } }
+  assert.match(
+    convert(await Team.start(), { services }).warnings.join(),
+    /essaim http import \.\/compose.yaml".*remove the service proxy/,
+  )
+})
