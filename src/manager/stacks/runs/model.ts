@@ -60,7 +60,10 @@ export function prepareModels(
 function explainUnknown({ view, stack }: ModelContext, reference: string, failed: ReleaseContent | undefined): Error {
   const names = failed?.services.map(({ name }) => name) ?? listServices(view, stack).map(nameOf)
   const known = names.map((name) => name.replace(`${stack}_`, '')).sort()
-  const advice = known.length > 0 ? `it has ${known.join(', ')}` : '"essaim stack ls" lists the stacks'
+  const advice =
+    known.length > 0
+      ? `it has ${known.join(', ')}. Deploy a service that is only for commands with 0 replicas, and without a profile`
+      : '"essaim stack ls" lists the stacks'
   return notFound('service-not-found', `stack ${stack} has no service ${reference}; ${advice}`)
 }
 
