@@ -367,14 +367,16 @@ describe('an image from elsewhere', () => {
     const file: RawMember = { name: 'f', data: 'honest' }
     const [, made = ''] = /Successfully built (\w+)/.exec(await build('FROM scratch\nCOPY f /f', file)) ?? []
     const { Config } = (await host.call('GET', `/images/${made}/json`)).json<{ readonly Config: object }>()
-    const [step] = (await host.call('GET', `/images/${made}/history`)).json<readonly { readonly CreatedBy: string }[]>()
+    const [step] = (await host.call('GET', `/images/${made}/history`)).json<
+      readonly { readonly CreatedBy: string; readonly Comment: string }[]
+    >()
     await host.call('DELETE', `/images/${made}`)
     const layer = rawTar({ name: 'f', data: 'poison' })
     const image = {
       architecture: 'amd64',
       os: 'linux',
       config: Config,
-      history: [{ created_by: step?.CreatedBy }],
+      history: [{ created_by: step?.CreatedBy, comment: step?.Comment }],
       rootfs: { type: 'layers', diff_ids: [`sha256:${createHash('sha256').update(layer).digest('hex')}`] },
     }
     const manifest = [{ Config: 'config.json', RepoTags: ['poison:1'], Layers: ['layer.tar'] }]
