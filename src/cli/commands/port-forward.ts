@@ -83,6 +83,8 @@ async function serve(cli: Cli, forwarding: Forwarding, local: Socket): Promise<v
   addAbortSignal(cli.signal, local).on('error', () => undefined)
   try {
     const remote = addAbortSignal(cli.signal, await connect(cli, forwarding))
+    // Two pipelines add more listeners to each socket than Node.js takes without a warning.
+    setMaxListeners(0, local, remote)
     // Either side may reset its connection. That ends only this one.
     await Promise.all([pipeline(local, remote), pipeline(remote, local)]).catch(() => remote.destroy())
   } catch (error) {
