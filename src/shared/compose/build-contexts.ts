@@ -85,11 +85,13 @@ class BuildGraph {
     const service = tree(this.#services.get(name))
     const build = buildOf(service['build'])
     const path = hostPath(contextOf(service), this.#conversion.file.folder)
+    const owner = waiting.length === 0 ? this.#service : name
+    const earlierDockerfile = this.#conversion.findEarlierDockerfile(`${this.#conversion.stack}_${owner}`) ?? ''
     const { options, ignoreFile } = readBuildSection(
       this.#conversion,
       name,
       { ...build, platform: service['platform'] },
-      path,
+      { path, earlierDockerfile },
     )
     const written = parsePairs(build['additional_contexts'])
     const inputs = readInputs(options, Object.keys(written))
@@ -99,9 +101,12 @@ class BuildGraph {
       const builder = this.#findBuilder(image, name)
       if (builder !== undefined) contexts.set(image, this.#addBase(builder, chain))
     }
-    for (const key of inputs.contexts) contexts.set(key, this.#readContext(parseText(written[key]) ?? '', chain))
+    const addContext = (key: string) => contexts.set(key, this.#readContext(parseText(written[key]) ?? '', chain))
+    inputs.contexts.forEach(addContext)
 
     const isWhole = this.#needsWholeContext(name, inputs)
+    // ONBUILD may also name a context that the Dockerfile does not.
+    if (isWhole) Object.keys(written).forEach(addContext)
     const select = (context: string): Pick<Upload, 'paths'> => {
       const paths = isWhole ? undefined : inputs.pathsIn(context)
       return paths ? { paths } : {}
@@ -130,26 +135,8 @@ class BuildGraph {
 
   /** Returns the service that builds an image of this name. A service that extends an image may keep that image's name. */
   #findBuilder(image: string, user: string): string | undefined {
-    const givesName = (service: string): boolean =>
-      this.#listImageNames(service).map(toContextName).includes(toContextName(image))
-    if (givesName(user)) return undefined
-    const enabledFirst = [...this.#conversion.services.keys(), ...this.#services.keys()]
-    return enabledFirst.find((service) => givesName(service) && this.#isBuilt(service))
-  }
-
-  /** Without `image`, Compose names an image after the project and the service. */
-  #listImageNames(name: string): readonly string[] {
-    const { stack, file } = this.#conversion
-    const service = tree(this.#services.get(name))
-    const image = parseText(service['image'])
-    // A preview has the Dockerfiles of its stack.
-    const projects = [
-      stack,
-      stack.replace(/-preview-.*/, ''),
-      parseText(file.tree['name']) ?? basename(file.folder.workingDir).toLowerCase(),
-    ]
-    const own = image ? [image] : projects.map((project) => `${project}-${name}`)
-    return [...own, ...(parseList(tree(service['build'])['tags']) ?? [])]
+    const builders = listBuilders(this.#conversion, image)
+    return builders.includes(user) ? undefined : builders.find((service) => this.#isBuilt(service))
   }
 
   #isBuilt(name: string): boolean {
@@ -204,6 +191,29 @@ class BuildGraph {
   }
 }
 
+/** Returns the services whose `build` gives an image this name. Those with an inactive profile come last. */
+export function listBuilders(conversion: Conversion, image: string): readonly string[] {
+  const all = tree(conversion.file.tree['services'])
+  const names = [...new Set([...conversion.services.keys(), ...Object.keys(all)])]
+  return names.filter((name) =>
+    listImageNames(conversion, name, tree(all[name])).map(toContextName).includes(toContextName(image)),
+  )
+}
+
+/** Without `image`, Compose names an image after the project and the service. */
+function listImageNames({ stack, file }: Conversion, name: string, service: Tree): readonly string[] {
+  if (!service['build']) return []
+  const image = parseText(service['image'])
+  // A preview has the Dockerfiles of its stack.
+  const projects = [
+    stack,
+    stack.replace(/-preview-.*/, ''),
+    parseText(file.tree['name']) ?? basename(file.folder.workingDir).toLowerCase(),
+  ]
+  const own = image ? [image] : projects.map((project) => `${project}-${name}`)
+  return [...own, ...(parseList(tree(service['build'])['tags']) ?? [])]
+}
+
 const refusal = (place: string, text: string): Error => errorAt(place, `${place}: ${text}`)
 
 const contextOf = (service: Tree): string => parseText(buildOf(service['build'])['context']) ?? '.'
@@ -212,10 +222,10 @@ type Inputs = Omit<BuildInputs, 'paths'>
 
 /** Returns what the Dockerfile reads on any platform. An invalid one reads nothing, and its build reports the mistake. */
 function readInputs(
-  { Dockerfile, Target = '', Args = {}, Platform }: BuildSection['options'],
+  { Dockerfile, Target = '', Args = {} }: BuildSection['options'],
   contexts: readonly string[],
 ): Inputs {
-  const plans = (Platform ? [Platform] : PLATFORMS).flatMap((platform) => {
+  const plans = PLATFORMS.flatMap((platform) => {
     try {
       return listBuildInputs(Dockerfile, { target: Target, args: Args, platform, contexts })
     } catch (error) {

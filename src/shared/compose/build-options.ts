@@ -19,8 +19,20 @@ export interface BuildSection {
   readonly ignoreFile: string
 }
 
-/** @param path of the context @throws invalid-argument `compose-file` */
-export function readBuildSection(conversion: Conversion, service: string, build: Tree, path: string): BuildSection {
+interface BuildPlace {
+  /** Of the context. */
+  readonly path: string
+  /** For a caller without the project's files. */
+  readonly earlierDockerfile: string
+}
+
+/** @throws invalid-argument `compose-file` */
+export function readBuildSection(
+  conversion: Conversion,
+  service: string,
+  build: Tree,
+  { path, earlierDockerfile }: BuildPlace,
+): BuildSection {
   const place = `services.${service}.build`
   const { folder, environment } = conversion.file
   checkBuild(conversion, place, build)
@@ -52,8 +64,7 @@ export function readBuildSection(conversion: Conversion, service: string, build:
     Pull: parseBool(build['pull']),
   })
   const isLeftOpen = conversion.keepsMissingFiles && folder.read(dockerfile) === undefined
-  const earlier = conversion.findEarlierDockerfile(`${conversion.stack}_${service}`) ?? ''
-  const Dockerfile = inline ?? (isLeftOpen ? earlier : readText(folder, dockerfile, `${place}.dockerfile`))
+  const Dockerfile = inline ?? (isLeftOpen ? earlierDockerfile : readText(folder, dockerfile, `${place}.dockerfile`))
   return { options: { Dockerfile, ...optional }, ignoreFile }
 }
 

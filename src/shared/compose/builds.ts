@@ -3,13 +3,13 @@ import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
-import { toBuild, type Upload } from './build-contexts.ts'
+import { listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote } from './files.ts'
 import { buildOf } from './merge.ts'
 import { hostPath } from './mounts.ts'
 import { IMAGE_LABEL } from './names.ts'
-import { parseText, type Tree } from './values.ts'
+import { parseText, tree, type Tree } from './values.ts'
 
 export interface ServiceImage {
   /** For a build, a name that stands for its result. */
@@ -18,26 +18,27 @@ export interface ServiceImage {
   readonly uploads?: readonly Upload[]
 }
 
-/** Returns where a service gets its image. It is built if the service, or another one with the same `image`, has `build`. */
+/** Returns where a service gets its image. It is built if the service, or another one that builds its `image`, has `build`. */
 export function findImage(conversion: Conversion, name: string, service: Tree): ServiceImage {
   const { stack, file, services, running, mayChange, refuse, warn } = conversion
   const image = parseText(service['image']) || undefined
-  const [builder, source] = [[name, service] as const, ...services].find(
-    ([other, each]) => each['build'] && (other === name || isSameImage(parseText(each['image']), image)),
-  ) ?? [name, undefined]
-  if (source === undefined || (image !== undefined && source['pull_policy'] === 'always')) return { image }
+  const [builder] = service['build'] ? [name] : listBuilders(conversion, image ?? '')
+  if (builder === undefined) return { image }
+  const source = tree(tree(file.tree['services'])[builder])
+  if (image !== undefined && source['pull_policy'] === 'always') return { image }
   const place = `services.${builder}.build`
   const build = buildOf(source['build'])
   const context = parseText(build['context']) ?? '.'
   const builtName = toImageName(`${stack}_${name}`)
   const current = running.get(name)
   const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
-  if (
-    isPulled &&
-    source['pull_policy'] !== 'build' &&
-    !mayChange(builder, 'build', `be built, instead of using ${taggedImage(image)}`)
-  )
-    return { image }
+  if (isPulled && source['pull_policy'] !== 'build') {
+    // Earlier versions pulled the image in the other cases, and an upgrade must bring no new question.
+    const asks = services.has(builder) && isSameImage(parseText(source['image']), image)
+    if (!asks)
+      warn(place, `${name} keeps using ${taggedImage(image)} as it is; to build it, give ${builder} pull_policy: build`)
+    if (!asks || !mayChange(builder, 'build', `be built, instead of using ${taggedImage(image)}`)) return { image }
+  }
   const path = hostPath(context, file.folder)
   const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName
   if (!isRemote(context) && (isKept || file.folder.inspect?.(path)?.kind === 'folder'))

@@ -513,6 +513,16 @@ describe('the contexts of a build', () => {
     })
   })
 
+  test('a service gets the image that a service with a profile builds, also by one of its tags', () => {
+    for (const builder of ['build: ., image: web', 'build: { tags: ["web:latest"] }'])
+      assert.ok(serviceOf(release(web('', `  other: { ${builder}, profiles: [build] }`))).Build)
+  })
+
+  test('the ONBUILD instructions of a base get the contexts that only they name', () => {
+    const options = { build: '{ additional_contexts: [a=./site] }', base: 'FROM os\nONBUILD COPY --from=a x /' }
+    assert.deepEqual(Object.keys(buildOf('FROM shared', options).Contexts!), ['shared', 'a'])
+  })
+
   test('a cycle and a context that cannot be had are refused with their line', () => {
     assert.throws(() => buildOf('FROM shared', { base: 'FROM web' }), /compose.yaml:4: .*web -> base -> web/)
     for (const context of ['./nowhere', 'service:nobody', 'https://example.org/a.git'])
