@@ -18,7 +18,7 @@ import { EnvFiles } from './variables/env-files.ts'
 
 type Change = (value: unknown, place: string) => unknown
 
-/** Returns the long form of a compose file. Each `$` is doubled, so that the result means the same when it is read again. */
+/** Returns the long form of a compose file. */
 export function longForm(project: ComposeFile): Tree {
   const { tree: whole, folder } = project
   const envFiles = new EnvFiles(project, new Map())
@@ -41,7 +41,7 @@ export function longForm(project: ComposeFile): Tree {
             ),
           ]),
         )
-  const form = given({
+  return given({
     version: whole['version'],
     services,
     networks: resources(
@@ -53,13 +53,14 @@ export function longForm(project: ComposeFile): Tree {
     secrets: resources('secrets', PAYLOAD, { file }),
     configs: resources('configs', PAYLOAD, { file }),
   })
-  return tree(interpolateTree(form, escapeDollars))
 }
 
 /** Quotes each text that a reader of YAML 1.1 or 1.2 would take for something else. */
 export const formatYaml = (value: Tree): string => stringify(value, { version: '1.1', compat: 'core' })
 
-export const formatLongForm = (project: ComposeFile): string => formatYaml(longForm(project))
+/** Doubles each `$`, as Compose does, so that the result means the same when it is read again. */
+export const formatLongForm = (project: ComposeFile): string =>
+  formatYaml(tree(interpolateTree(longForm(project), escapeDollars)))
 
 const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
 
