@@ -140,11 +140,11 @@ function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
   })
 }
 
-/** All of them yield when live data needs their space. */
+/** None counts as reclaimable, because no prune removes them. They yield by themselves. */
 function sumPoints(points: readonly PointUsage[]): UsageTotals {
   const TotalSize = points.reduce((total, { Size }) => total + Math.max(0, Size), 0)
   const TotalCount = points.reduce((total, { Count }) => total + Count, 0)
-  return { TotalCount, ActiveCount: 0, TotalSize, Reclaimable: TotalSize }
+  return { TotalCount, ActiveCount: TotalCount, TotalSize, Reclaimable: 0 }
 }
 
 function pointTable(points: readonly PointUsage[]): string {
