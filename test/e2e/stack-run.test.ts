@@ -72,8 +72,8 @@ test('after a failed first release, a command has its secrets and its dependenci
 test("a command has the service's settings, separate streams and its exit status", async () => {
   await users.run('dev', 'essaim stack deploy shop')
   const script = 'echo $WORD $MORE; cat seed; wget -qO- web/file; echo bad >&2; exit 7'
-  const result = await users.try('dev', `essaim stack run -e MORE=more -w /data shop web sh -c '${script}'`)
-  assert.deepEqual(result, { status: 7, stdout: 'one more\nseed\nuploaded\n', stderr: 'bad\n' })
+  const result = await users.try('dev', `essaim stack run -e MORE={{more}} -w /data shop web sh -c '${script}'`)
+  assert.deepEqual(result, { status: 7, stdout: 'one {{more}}\nseed\nuploaded\n', stderr: 'bad\n' })
   assert.equal((await users.try('dev', 'essaim stack run --entrypoint nothing shop web')).status, 127)
 })
 

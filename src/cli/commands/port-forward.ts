@@ -74,7 +74,7 @@ async function connect(cli: Cli, { target, port }: Forwarding): Promise<Duplex> 
     return (await cli.client().hijack(path, { query: { port } })).socket
   } catch (cause) {
     if (!hasClass(cause, 'not-found')) throw cause
-    const advice = '"essaim service ls" shows the services, and how many tasks they run'
+    const advice = 'name a running service with its stack, such as shop_db; "essaim service ls" lists them'
     throw notFound('no-task', `cannot forward to ${target}: ${messageOf(cause)}; ${advice}`, { cause })
   }
 }

@@ -1,7 +1,7 @@
 /** The command `essaim stack run`, which is `docker compose run --rm` on a cluster. */
 import type { Duplex } from 'node:stream'
 import type { RunProgress, StackRunRequest } from '../../shared/api-types/routes/runs.ts'
-import { EssaimError, failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { EssaimError, failedPrecondition, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
 import { splitWords } from '../../shared/syntax/words.ts'
@@ -16,6 +16,8 @@ import { checkName } from './options.ts'
 const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
 /** The cluster reports the end of a command this soon after its output has ended, also if it elects a leader meanwhile. */
 const END_LIMIT_MS = 30_000
+/** What a shell reports after SIGPIPE. */
+const BROKEN_PIPE_STATUS = 141
 
 export const stackRunCommand: CommandSpec = {
   name: 'run',
@@ -37,6 +39,10 @@ export const stackRunCommand: CommandSpec = {
     const Cmd = words[0] === '--' ? words.slice(1) : words
     const body = { ...toOverrides(new Flags(options), cli.env), Service, Cmd, Tty }
     const { ID } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
+    // Other commands end with status 0 when their reader leaves. This one is cut off in the middle of its work.
+    cli.stdout.prependListener('error', (error) => {
+      if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
+    })
     return await new RunSession(cli, ID, Tty).follow()
   },
 }

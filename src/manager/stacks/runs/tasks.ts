@@ -80,7 +80,7 @@ function withCommand(container: ContainerSpec, request: CreateRunRequest): Conta
     ...container,
     command: entrypoint.length > 0 ? entrypoint : container.command,
     args: hasOwnCommand(request) ? command : container.args,
-    env: [...container.env.filter((entry) => !overridden.has(toName(entry))), ...env],
+    env: [...container.env.filter((entry) => !overridden.has(toName(entry))), ...env.map(escapeTemplates)],
     user: user || container.user,
     dir: workingDir || container.dir,
     tty,
@@ -91,6 +91,9 @@ function withCommand(container: ContainerSpec, request: CreateRunRequest): Conta
     stopGracePeriodNs: Math.min(container.stopGracePeriodNs ?? MAX_GRACE_NS, MAX_GRACE_NS),
   })
 }
+
+/** The node expands templates in a task's variables. Those of a command line are meant as they are. */
+const escapeTemplates = (text: string): string => text.replaceAll(/\{{2,}/g, '{{"$&"}}')
 
 const hasOwnCommand = ({ command, entrypoint }: CreateRunRequest): boolean => command.length + entrypoint.length > 0
 
