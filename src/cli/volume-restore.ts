@@ -1,6 +1,7 @@
 /** What `essaim volume restore` and `essaim backup restore` have in common: the question, the restore, and its report. */
 import type { RestoredVolume } from '../shared/api-types/backups.ts'
 import { describeEntry, type HistoryRestoreRequest } from '../shared/api-types/volume-history.ts'
+import { invalidArgument } from '../shared/base/errors.ts'
 import { humanDuration } from '../shared/base/units.ts'
 import { titleOf, withProgress } from './backup-progress.ts'
 import type { Cli, ExitStatus, OptionSpec, OptionValues } from './command.ts'
@@ -30,6 +31,9 @@ export async function restoreVolumes(
   options: OptionValues,
 ): Promise<ExitStatus> {
   const { at, as, node, stack } = options as Partial<Record<string, string>>
+  // With an unset shell variable, `--as` would replace the live data.
+  const empty = ['as', 'at', 'point'].find((flag) => [options[flag]].flat().includes(''))
+  if (empty !== undefined) throw invalidArgument('bad-restore', `--${empty} must not be empty`)
   const wanted = { ...chosen, At: at, As: as, Node: node, Stack: stack }
   const asks = cli.stdin.isTTY && options['yes'] !== true && as === undefined
   const body = asks ? await askAbout(cli, wanted) : wanted

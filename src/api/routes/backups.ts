@@ -149,7 +149,8 @@ function findObstacle(command: Command, { Backups, State }: BackupSubject, sourc
 /** Returns milliseconds since the epoch; 0 for no text. @throws invalid-argument `bad-time` */
 export function parseTime(text: string | undefined, nowMs: number): number {
   if (text === undefined || text === '') return 0
-  const ms = instantMs(text, nowMs)
+  // People mean the past by "-5m", but it is a time in the future.
+  const ms = text.startsWith('-') ? undefined : instantMs(text, nowMs)
   // Times are shown in whole seconds, so the limit includes the second that it names.
   if (ms !== undefined && ms > 0) return Math.floor(ms) + (/:\d\d(Z|[+-][\d:]+)?$/.test(text) ? 999 : 0)
   const forms = 'a time such as 2027-01-31T03:00:00Z, or a duration before now such as 36h'

@@ -1,6 +1,6 @@
 /** The commands `essaim volume history` and `essaim volume restore`, and the flag `--purge`, which docker does not have. */
 import { describeEntry, type VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
-import { hasClass } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec } from '../command.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
@@ -61,19 +61,44 @@ export async function purgeVolume(cli: Cli, volume: string, query = { local: fal
   return purged.reduce((sum, { Kind, Size }) => sum + (Kind === 'removed' ? Math.max(0, Size) : 0), 0)
 }
 
-/** Purges a volume once it is removed. It may also have been removed earlier. */
-export async function purgeAfter(cli: Cli, volume: string, removal: Promise<void>): Promise<void> {
+/**
+ * Purges a volume that was removed just now, and no earlier one of its name. Returns as `purgeVolume`.
+ *
+ * @param earlier the result of `listRemoved` before the removal
+ */
+export async function purgeJustRemoved(
+  cli: Cli,
+  volume: string,
+  earlier: readonly VolumeHistoryEntry[],
+  query = { local: false },
+): Promise<number | undefined> {
+  const namesakes = listNamed(earlier, volume).map(({ ID }) => ID)
+  if (namesakes.length === 0) return await purgeVolume(cli, volume, query)
+  const added = listNamed(await listRemoved(cli), volume).find(({ ID }) => !namesakes.includes(ID))
+  return added && (await purgeVolume(cli, added.ID, query))
+}
+
+const listNamed = (entries: readonly VolumeHistoryEntry[], volume: string): readonly VolumeHistoryEntry[] =>
+  entries.filter(({ Name, Node }) => volume === Name || volume === `${Name}@${Node}`)
+
+/** Removes a volume, and purges it. It may also have been removed earlier. @throws failed-precondition `point-ambiguous` */
+export async function purgeAfter(cli: Cli, volume: string, remove: () => Promise<void>): Promise<void> {
+  const earlier = await listRemoved(cli)
   try {
-    await removal
+    await remove()
   } catch (error) {
     if (hasClass(error, 'not-found') && (await purgeVolume(cli, volume)) !== undefined) return
     throw error
   }
-  await purgeVolume(cli, volume)
+  const purgedBytes = await purgeJustRemoved(cli, volume, earlier)
+  const [kept] = listNamed(earlier, volume)
+  if (purgedBytes !== undefined || kept === undefined) return
+  const cure = `"essaim volume rm --purge ${kept.ID}" deletes it`
+  throw failedPrecondition('point-ambiguous', `the data of an earlier volume ${volume} is still kept; ${cure}`)
 }
 
-/** Returns the ids of the removed volumes that still take space. The previous release keeps none, and lacks the route. */
-export async function listRemovedIds(cli: Cli): Promise<readonly string[]> {
+/** Returns the removed volumes that still take space. The previous release keeps none, and lacks the route. */
+export async function listRemoved(cli: Cli): Promise<readonly VolumeHistoryEntry[]> {
   const removed = await fromSwarm(() => cli.client().call('GET /volume-history', { query: { volume: '' } }))
-  return removed?.Entries.map(({ VolumeID }) => VolumeID) ?? []
+  return removed?.Entries ?? []
 }

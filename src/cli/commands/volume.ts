@@ -16,7 +16,7 @@ import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, renderSwarmVol
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 import { failover, update } from './volume-replication.ts'
-import { history, listRemovedIds, PURGE, purgeAfter, purgeVolume, restore } from './volume-history.ts'
+import { history, listRemoved, purgeJustRemoved, PURGE, purgeAfter, purgeVolume, restore } from './volume-history.ts'
 
 interface VolumeObject {
   readonly Name: string
@@ -172,8 +172,8 @@ const rm: CommandSpec = {
   options: [{ flags: '-f, --force', help: 'Force the removal of one or more volumes' }, PURGE],
   run: (cli, args, options) =>
     forEach(cli, args, async (name) => {
-      const removal = removeVolume(cli, name, { force: options['force'] === true })
-      await (options['purge'] === true ? purgeAfter(cli, name, removal) : removal)
+      const remove = (): Promise<void> => removeVolume(cli, name, { force: options['force'] === true })
+      await (options['purge'] === true ? purgeAfter(cli, name, remove) : remove())
       cli.stdout.write(`${name}\n`)
     }),
 }
@@ -192,7 +192,7 @@ async function pruneSwarm(cli: Cli, filters: Filters, { force, purge }: OptionVa
     removed.push(volume)
     cli.stdout.write(`${formatReference(volume)}\n`)
   })
-  const kept = await listRemovedIds(cli)
+  const kept = (await listRemoved(cli)).map(({ VolumeID }) => VolumeID)
   const reclaimed = removed.reduce((sum, { ID, Size }) => sum + (kept.includes(ID) ? 0 : Math.max(0, Size)), 0)
   cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
   return status
@@ -224,6 +224,7 @@ const prune: CommandSpec = {
       ...parseFilters(options['filter'] as string[] | undefined),
       ...(options['all'] === true && { all: ['true'] }),
     }
+    const earlier = options['purge'] === true ? await listRemoved(cli) : []
     const report = await cli.client().call('POST /volumes/prune', {
       query: { filters },
     })
@@ -231,7 +232,7 @@ const prune: CommandSpec = {
       cli.stdout.write(`Deleted Volumes:\n${(report.VolumesDeleted ?? []).join('\n')}\n\n`)
     let reclaimed = report.SpaceReclaimed
     if (options['purge'] === true)
-      for (const name of report.VolumesDeleted ?? []) reclaimed += (await purgeVolume(cli, name, { local: true })) ?? 0
+      for (const name of report.VolumesDeleted ?? []) reclaimed += (await purgeJustRemoved(cli, name, earlier, { local: true })) ?? 0
     cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
     return 0
   },

@@ -72,7 +72,10 @@ export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wi
   if (history.volumes.length > 1) throw ambiguous(reference, history.volumes)
   const own = items.filter((item) => volume === undefined || !areReplicas(volume, item.volume))
   if (volume === undefined) refuseReplicas(reference, own)
-  const removed = atMs === 0 ? own.find(({ entry }) => entry.Kind === 'removed') : undefined
+  const [removed, removedEarlier] = atMs === 0 ? own.filter(({ entry }) => entry.Kind === 'removed') : []
+  // The later one may be the empty volume that a deployment has created after the mistake.
+  if (removed !== undefined && removedEarlier !== undefined)
+    throw needsChoice(`volume ${reference} was removed more than once; ${seeHistory(reference)}`, reference, removed)
   const newest = own.find(({ entry }) => atMs === 0 || Date.parse(entry.Time) <= atMs)
   if (volume === undefined && removed !== undefined) return removed
   const silent = history.silent.find(({ nodeId }) => volume === undefined || nodeId === volume.nodeId)

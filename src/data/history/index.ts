@@ -117,12 +117,17 @@ export async function purgeHistory(
 ): Promise<readonly VolumeHistoryEntry[]> {
   const call = { deployer: undefined, signal }
   const removed = listPurged((await readCatalog(components, [], call)).items, reference)
-  const { items, silent } = await readCatalog(
+  const { volumes, items, silent } = await readCatalog(
     components,
     removed.map(({ volume }) => volume.name),
     call,
   )
-  const purged = listPurged(items, reference)
+  // A volume that has come back once has another id than its earlier points.
+  const known = [...volumes, ...items.flatMap(({ entry, volume }) => (entry.Kind === 'removed' ? volume : []))]
+  const orphans = items
+    .filter(({ entry }) => entry.Kind === 'periodic' || entry.Kind === 'release')
+    .filter(({ volume }) => known.every(({ id }) => id !== volume.id))
+  const purged = [...listPurged(items, reference), ...orphans]
   for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
     const volumeIds = [...new Set(own.map(({ volume }) => volume.id))]
     await components.peers.call(nodeId, 'points.delete', { volumeIds }, { signal, timeoutMs: DELETE_TIMEOUT_MS })
@@ -137,11 +142,15 @@ export async function purgeHistory(
   return purged.map(({ entry }) => entry)
 }
 
-/** Returns the removed volumes that the reference means, and their points. */
+/** Returns the removed volume that the reference means, and its points. @throws invalid-argument `volume-ambiguous` */
 export function listPurged(items: readonly HistoryItem[], reference: string): readonly HistoryItem[] {
   const removed = items.filter(
     ({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference),
   )
+  if (removed.length > 1) {
+    const choices = removed.map(({ entry }) => `${entry.ID} (${entry.Time})`).join(', ')
+    throw invalidArgument('volume-ambiguous', `several volumes ${reference} were removed; purge one of: ${choices}`)
+  }
   return items
     .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
     .filter(({ volume }) => removed.some((each) => each.volume.id === volume.id && each.volume.name === volume.name))

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { PointKind, RestorePoint, type Volume } from '../../../../proto/gen/objects.ts'
 import { chooseItem, type Catalog } from '../../../../src/data/history/choice.ts'
 import { decodePoint, encodePoint } from '../../../../src/data/history/entries.ts'
+import { listPurged } from '../../../../src/data/history/index.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { volume } from '../../manager/volumes/world.ts'
 
@@ -42,6 +43,7 @@ const CASES: readonly (readonly [string, Case, string])[] = [
     { items: [item(2), item(1, REMOVED, earlier)] },
     'point-ambiguous',
   ],
+  ['refuses to choose between two removals', { volumes: [], items: [item(2, REMOVED), item(1, REMOVED, earlier)] }, 'point-ambiguous'],
   ["never takes another replica's data", { items: [item(2, REMOVED, replica), item(1)] }, '1'],
   ['refuses to choose between replicas', { volumes: [db, replica], items: [item(1)] }, 'volume-ambiguous'],
   [
@@ -58,6 +60,12 @@ for (const [name, { reference = 'db', id = '', atMs = 0, ...catalog }, expected]
     if (/^\d/.test(expected)) assert.equal(choose().entry.ID, expected)
     else assert.throws(choose, (error) => hasCode(error, expected))
   })
+
+test('a purge never takes two volumes of one name', () => {
+  const items = [item(3, REMOVED), item(2), item(1, REMOVED, earlier)]
+  assert.throws(() => listPurged(items, 'db'), { code: 'volume-ambiguous' })
+  assert.deepEqual(listPurged(items, '3'), items.slice(0, 2))
+})
 
 test("a node cannot list a point in another node's name, nor one that would break the list", () => {
   const decode = (fields: Partial<RestorePoint>) =>
