@@ -14,8 +14,8 @@ export interface StoredPoint extends RestorePoint {
 }
 
 /** Returns what stays with a volume's data: enough to create it again, with its owner and its placement. */
-export function toDescription({ id, name, labels, driver, hostname, claims, origin, sizeBytes }: Volume) {
-  return { id, name, labels, driver, hostname, claims, origin, sizeBytes }
+export function toDescription({ id, name, labels, driver, hostname, claims, origin, database, sizeBytes }: Volume) {
+  return { id, name, labels, driver, hostname, claims, origin, database, sizeBytes }
 }
 
 export class PointStore {

@@ -96,10 +96,19 @@ export function startRestore(
       keptAs: fenced ? '' : name + suffix,
       stack: ownerOf(choice.labels),
       release: origin?.release ?? 0,
-      warning: request.asName === '' ? describeOlderSchema(view, choice, nowMs) : '',
+      warning: request.asName === '' ? describeOtherVersion(choice) || describeOlderSchema(view, choice, nowMs) : '',
     }
   })
   return { operationId, hostname: volumes[0]?.hostname ?? '', volumes }
+}
+
+/** Only a point knows the version of its files. */
+function describeOtherVersion({ name, kind, original, replaced }: Choice): string {
+  const restored = Number(original.database?.version)
+  const current = Number(replaced?.database?.version)
+  if (kind.$case !== 'point' || !restored || !current || restored === current) return ''
+  const problem = `this data of ${name} is from PostgreSQL ${restored}, so the server of version ${current} cannot start on it`
+  return `${problem}. "essaim stack rollback --data" takes the server back too`
 }
 
 function describeOlderSchema(view: ReadView, { replaced, original, origin, kind }: Choice, nowMs: number): string {

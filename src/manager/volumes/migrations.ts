@@ -56,8 +56,8 @@ export function listExpectedRuns(view: ReadView, stack: string, number = Infinit
 /** Returns true if a restore has taken the data back to before the end of this run. A later run makes up for that. */
 export function isUndone({ migrations, restoredAtMs }: DataOrigin, run: MigrationRun): boolean {
   if (run.startedAtMs > restoredAtMs) return false
-  const last = migrations.find(({ name }) => name === run.name)
-  return last === undefined || last.startedAtMs < run.startedAtMs || (run.completed && !last.completed)
+  const sameOrLater = migrations.filter(({ name, startedAtMs }) => name === run.name && startedAtMs >= run.startedAtMs)
+  return !sameOrLater.some(({ completed }) => completed || !run.completed)
 }
 
 /** Returns true if the migration mounts the volume, or can reach it through a database. */

@@ -74,7 +74,10 @@ function listMigrations({ migrations, restoredAtMs }: DataOrigin, releases: read
       })),
   )
   const all = [...migrations, ...started].sort((a, b) => a.startedAtMs - b.startedAtMs || (a.name < b.name ? -1 : 1))
-  return all.filter((run) => run === all.findLast(({ name }) => name === run.name)).slice(-MIGRATIONS_KEPT)
+  // A failed run does not hide the completed one before it.
+  const isLast = (run: Migration): boolean =>
+    run === all.findLast(({ name, completed }) => name === run.name && (completed || !run.completed))
+  return all.filter(isLast).slice(-MIGRATIONS_KEPT)
 }
 
 /** Returns the origin of a volume after a restore. */
