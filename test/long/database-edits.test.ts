@@ -55,6 +55,9 @@ scenario(`${EDITS} generated edits of a built database and of uploads leave no d
     uploads: [UPLOADS],
   }).start()
   await inTask(m1, 'shop_web', 'echo cat | tee /uploads/photo')
+  await inTask(m1, 'shop_web', 'mkdir -p /uploads/old; echo dog | tee /uploads/old/photo')
+  assert.match(await stack.refuse({ uploads: [UPLOADS, 'files:/uploads/old'] }), /hide the files in shop_uploads\/old/)
+  await stack.change({ uploads: [UPLOADS, 'files:/uploads/new'] })
   for (const edit of fc.sample(edits, { numRuns: EDITS, seed: SEED })) {
     const isHarmless = findsItsData({ ...stack.file, ...edit })
     console.log(JSON.stringify({ isHarmless, edit }))
@@ -96,6 +99,8 @@ scenario('a database in a host folder does not start on the empty folder of anot
   await m1.docker('service', 'update', '--detach', '--constraint-rm', 'node.hostname==m1', 'host_db')
   await m1.docker('node', 'update', '--availability', 'drain', 'm1')
   await taskSays(m1, 'host_db', /^database not found .* of another node/)
+  await cluster.host('w1').host.run(['umount', '--lazy', source])
+  await taskSays(m1, 'host_db', /^database may be outdated/)
   await m1.docker('node', 'update', '--availability', 'active', 'm1')
   assert.equal((await runningTask(cluster, m1, 'host_db')).host, m1)
   await stack.check()

@@ -1,10 +1,10 @@
 /** Asks the nodes which volumes and host folders of a stack are empty. A release may leave those without a question. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Mount, ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { EmptyData, WantedStack } from '../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Peers } from '../../shared/peer/index.ts'
-import { listDataMounts, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import { listCoveredFolders, listDataMounts, toFolderSource, toMountKey } from '../../shared/service-spec/data-mounts.ts'
 import type { ControlClient } from '../control-client.ts'
 
 /** They must fit into one call to a node. Further ones count as not empty, as do those of a node that is late. */
@@ -20,10 +20,10 @@ export async function findEmptyData(
 ): Promise<readonly EmptyData[]> {
   const filters = { label: { values: [`${STACK_LABEL}=${stack}`] } }
   const { services } = await control.listServices({ filters }, signal)
-  const mounts = services.flatMap(({ spec }) =>
+  const atRisk = services.flatMap(({ spec }) =>
     listAtRisk(spec, wanted?.services.find(({ name }) => name === spec?.annotations?.name)?.spec),
   )
-  const names = new Set(mounts.map(({ source }) => source).filter((source) => !source.includes('{{')))
+  const names = new Set(atRisk.filter((source) => !source.includes('{{')))
   const sources = [...names].slice(0, MAX_SOURCES)
   if (sources.length === 0) return []
   const answers = await peers.askAll('data.find-empty', { sources }, { signal, timeoutMs: ASK_TIMEOUT_MS })
@@ -31,11 +31,12 @@ export async function findEmptyData(
 }
 
 /** Most releases change no mount and no constraint, and so call no node. */
-function listAtRisk(current: ServiceSpec | undefined, next: ServiceSpec | undefined): readonly Mount[] {
+function listAtRisk(current: ServiceSpec | undefined, next: ServiceSpec | undefined): readonly string[] {
   const mayMove = !isDeepStrictEqual(
     current?.task?.placement?.constraints ?? [],
     next?.task?.placement?.constraints ?? [],
   )
   const kept = new Set(listDataMounts(next?.task).map(toMountKey))
-  return listDataMounts(current?.task).filter((mount) => mayMove || !kept.has(toMountKey(mount)))
+  const left = listDataMounts(current?.task).filter((mount) => mayMove || !kept.has(toMountKey(mount)))
+  return [...left.map(({ source }) => source), ...listCoveredFolders(current?.task, next?.task).map(toFolderSource)]
 }

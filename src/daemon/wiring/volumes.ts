@@ -3,6 +3,7 @@ import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
+import { WITHIN_SOURCE } from '../../shared/service-spec/data-mounts.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
@@ -51,8 +52,11 @@ export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers
   peers.onCall('data.find-empty', async ({ sources }, { signal }) => {
     const empty: string[] = []
     for (const source of sources) {
-      const path = source.startsWith('/') ? source : volumes.cluster.find(source)?.path
-      if (path && !(await runFileJob('hasFiles', path, { clock, signal, mayHang: mayHang(path) }))) empty.push(source)
+      const [name = '', ...below] = source.split(WITHIN_SOURCE)
+      const root = name.startsWith('/') ? name : volumes.cluster.find(name)?.path
+      if (!root) continue
+      const folder = { root, path: below.join('/') }
+      if (!(await runFileJob('hasFilesInRoot', folder, { clock, signal, mayHang: mayHang(root) }))) empty.push(source)
     }
     return empty
   })

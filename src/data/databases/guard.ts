@@ -4,6 +4,7 @@ import { DataPlace, type Task } from '../../../proto/gen/objects.ts'
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import type { ContainerData } from '../../engine/contract.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
+import { mayHang } from '../../runtime/file-jobs/index.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
@@ -12,7 +13,7 @@ import { listDataMounts, locateFolder } from '../../shared/service-spec/data-mou
 import { containerName } from '../../shared/service-spec/templates.ts'
 import type { Executor, TaskController } from '../../worker/index.ts'
 import { listServerVersions } from './programs.ts'
-import { formatMissingDatabase, formatOtherVersion } from './refusals.ts'
+import { formatMissingDatabase, formatOtherCopy, formatOtherVersion } from './refusals.ts'
 
 export interface GuardComponents {
   readonly clock: Clock
@@ -71,6 +72,9 @@ async function checkDatabase(components: GuardComponents, start: Start, signal: 
     ({ isDeclared, path }) => isDeclared || (!earlier.isDeclared && path === earlier.path),
   )
   if (found === undefined && earlier.mayLeave) return
+  const hasChangedDisk = earlier.nodeId !== task.nodeId && listOwnFolders(task, start.data).includes(earlier.source)
+  if (found?.source === earlier.source && hasChangedDisk && !earlier.mayLeave)
+    throw failedPrecondition('database-missing', formatOtherCopy(task, earlier))
   const files = (found ?? earlier).version
   const program = await findOtherVersion(components, task, files, signal)
   if (program === undefined) {
@@ -128,11 +132,21 @@ async function keepReporting(components: GuardComponents, task: Task, signal: Ab
   }
 }
 
-function toPlaces({ slot }: Task, { server, hostFolders }: ContainerData): readonly DataPlace[] {
+/** Returns the task's writable folders on this node's own disks. One that is declared as a volume has that volume's name. */
+function listOwnFolders({ spec }: Task, { hostFolders }: ContainerData): readonly string[] {
+  const declared = listDataMounts(spec).filter(({ readOnly, volume }) => {
+    const { o: options = '', device = '' } = volume?.driverOptions ?? {}
+    return !readOnly && /\br?bind\b/.test(options) && !mayHang(device)
+  })
+  return [...hostFolders, ...declared.map(({ source }) => source)]
+}
+
+function toPlaces(task: Task, data: ContainerData): readonly DataPlace[] {
+  const { server } = data
   // Among several, the server's own database is not known.
   const databases =
     server?.databases.length === 1 ? server.databases.map((each) => ({ ...each, kind: server.kind })) : []
   // The task of a global service never changes its node.
-  const folders = slot === 0 ? [] : hostFolders.map((source) => ({ source }))
+  const folders = task.slot === 0 ? [] : listOwnFolders(task, data).map((source) => ({ source }))
   return [...databases, ...folders].map((place) => DataPlace.create(place))
 }

@@ -6,18 +6,29 @@ import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
 
 /** @param paths where the server would look, in its container */
 export function formatMissingDatabase(task: Task, earlier: DataPlace, paths: readonly string[]): string {
-  const { name = '', labels = {} } = task.serviceAnnotations ?? {}
   const isElsewhere = earlier.source.startsWith('/') && earlier.nodeId !== task.nodeId
   const isSamePlace =
     paths.includes(earlier.path) && locateFolder(task.spec, earlier.path)?.mount.source === earlier.source
   const place = `${earlier.source}${isElsewhere ? ' of another node' : ''}, at ${earlier.path}`
-  const ofSamePlace = isElsewhere ? 'bring that node back, or copy the folder' : 'if its disk is not mounted, mount it'
-  const inRelease = STACK_LABEL in labels ? `deploy with --confirm other-data:${name}, or ` : ''
+  const ofSamePlace = isElsewhere ? 'bring that node back, or copy the folder' : 'if its disk is not mounted, mount it; after a restore, deploy the version of that time'
   return (
     `database not found in ${paths[0] ?? earlier.path}: it was in ${place}; ` +
     `${isSamePlace ? ofSamePlace : 'correct the mount or the folder'}; ` +
-    `to start empty, ${inRelease}run "docker service update --label-add essaim.volume.move=empty ${name}"`
+    `to start empty, ${formatConsent(task)}`
   )
+}
+
+export function formatOtherCopy(task: Task, { source }: DataPlace): string {
+  return (
+    `database may be outdated: it last ran in ${source} of another node; bring that node back; ` +
+    `to use the files of this node, ${formatConsent(task)}`
+  )
+}
+
+function formatConsent({ serviceAnnotations }: Task): string {
+  const { name = '', labels = {} } = serviceAnnotations ?? {}
+  const inRelease = STACK_LABEL in labels ? `deploy with --confirm other-data:${name}, or ` : ''
+  return `${inRelease}run "docker service update --label-add essaim.volume.move=empty ${name}"`
 }
 
 /** @param files their place and major version, and the major version of the image's program */

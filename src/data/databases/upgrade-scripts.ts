@@ -52,7 +52,8 @@ mkdir $shared/settings
 for name in *; do
   case $name in
     *.conf) cp -a "./$name" $shared/settings ;;
-    base | global | log | pg_* | PG_VERSION | postmaster.* | current_logfiles | backup_* | lost+found) ;;
+    pg_*) [ -d "./$name" ] || cp -a "./$name" $shared/settings ;;
+    base | global | log | PG_VERSION | postmaster.* | current_logfiles | backup_label* | backup_manifest | lost+found) ;;
     *) cp -a "./$name" $shared/settings ;;
   esac
 done

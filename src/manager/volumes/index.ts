@@ -23,7 +23,7 @@ export {
   type PointProgress,
 } from './points.ts'
 export { findEarlierDatabase, listPlaces, withInheritedDatabase, withPermissionToLeave } from './places.ts'
-export { describeLostDatabase, findLeftFolder, listLeftMounts, type IsEmpty } from './separation.ts'
+export { describeLostDatabase, findLeftFolder, listHiddenFolders, listLeftMounts, type IsEmpty } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'
 export { isAwaited, listStackVolumes, listWaiting, mayWriteTo, type MigrationRun } from './migrations.ts'

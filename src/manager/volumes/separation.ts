@@ -1,7 +1,7 @@
 /** Tells from which of its data a new spec would separate a service. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type DataPlace, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { listDataMounts, locateFolder, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import { listCoveredFolders, listDataMounts, locateFolder, toFolderSource, toMountKey } from '../../shared/service-spec/data-mounts.ts'
 import { DATABASES, toServer } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -14,6 +14,12 @@ import { cleanSource, isDatabasePlace, listPlaces } from './places.ts'
 /** Returns true if the node has said that it has no files in the volume or host folder. */
 export type IsEmpty = (nodeId: string, source: string) => boolean
 
+type NodeFolder = Pick<DataPlace, 'nodeId' | 'source'>
+
+const PER_SERVICE = /\.Service\.(Name|ID)/
+
+const isRenamed = ({ spec }: Service, next: ServiceSpec): boolean => spec?.annotations?.name !== next.annotations?.name
+
 /** Returns a clause such as "would start without its data in db", if the service runs a database and would lose it. */
 export function describeLostDatabase(view: ReadView, service: Service, next: ServiceSpec): string | undefined {
   const places = listPlaces(view, service).filter((place) => isDatabasePlace(place) && !place.mayLeave)
@@ -21,7 +27,7 @@ export function describeLostDatabase(view: ReadView, service: Service, next: Ser
   if (places.length === 0) return runsDatabase(view, service) ? describeLostData(service.spec, next) : undefined
   const lost = places.find((place) => !findsDatabase(view, service, next, place))
   if (lost === undefined) return undefined
-  const isMounted = listDataMounts(next.task).some((mount) => isSourceOf(view, service, mount, lost))
+  const isMounted = listDataMounts(next.task).some((mount) => isSourceOf(view, { ...service, spec: next }, mount, lost))
   const reason = isMounted ? ", because the mount or the server's folder has another path" : ''
   return `would start without its data in ${lost.source}${reason}`
 }
@@ -33,7 +39,7 @@ function findsDatabase(view: ReadView, service: Service, next: ServiceSpec, plac
   const paths = isDeepStrictEqual(before, after) ? [place.path] : after
   return paths.some((path) => {
     const found = locateFolder(next.task, expandIn(view, service, path, place))
-    if (found === undefined || !isSourceOf(view, service, found.mount, place)) return false
+    if (found === undefined || !isSourceOf(view, { ...service, spec: next }, found.mount, place)) return false
     return expandIn(view, service, found.below, place) === place.folder
   })
 }
@@ -65,9 +71,19 @@ export function listLeftMounts(
   const kept = new Set(containerOf(next)?.mounts.map(toMountKey))
   const databases = listPlaces(view, service).filter(isDatabasePlace)
   return listDataMounts(service.spec?.task)
-    .filter((mount) => !kept.has(toMountKey(mount)))
+    .filter((mount) => !kept.has(toMountKey(mount)) || (isRenamed(service, next) && PER_SERVICE.test(mount.source)))
     .filter((mount) => !databases.some((place) => isSourceOf(view, service, mount, place)))
     .filter((mount) => mayHaveFiles(view, service, mount, isEmpty))
+}
+
+/** Returns the folders that may have files, and that a new mount of `next` would cover: `shop_data/uploads`. */
+export function listHiddenFolders(view: ReadView, service: Service, next: ServiceSpec, isEmpty: IsEmpty): readonly string[] {
+  if (movePolicyOf(service) === 'cache') return []
+  const kept = new Set(listDataMounts(next.task).map(toMountKey))
+  return listCoveredFolders(service.spec?.task, next.task)
+    .filter(({ mount }) => kept.has(toMountKey(mount)))
+    .filter((folder) => mayHaveFiles(view, service, folder.mount, (nodeId) => isEmpty(nodeId, toFolderSource(folder))))
+    .map(({ mount, below }) => `${mount.source}/${below}`)
 }
 
 function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: IsEmpty): boolean {
@@ -90,18 +106,24 @@ export function findLeftFolder(
   service: Service,
   next: ServiceSpec,
   isEmpty: IsEmpty,
-): DataPlace | undefined {
+): NodeFolder | undefined {
   const before = service.spec?.task
-  if (
-    movePolicyOf(service) === 'cache' ||
-    isDeepStrictEqual(before?.placement?.constraints, next.task?.placement?.constraints)
-  )
-    return undefined
+  const keepsConstraints = isDeepStrictEqual(before?.placement?.constraints, next.task?.placement?.constraints)
+  if (movePolicyOf(service) === 'cache' || (keepsConstraints && !isRenamed(service, next))) return undefined
   const listNodes = (spec: ServiceSpec['task']) =>
     [...view.list('node')].filter((node) => belongsOn(spec, node)).map(({ id }) => id)
   const earlierNodes = listNodes(before)
   const laterNodes = listNodes(next.task)
-  const isUnpinned = earlierNodes.length === 1 && laterNodes.length > 1
+  if (service.spec?.mode?.mode?.$case === 'global') {
+    const moves = laterNodes.some((id) => !earlierNodes.includes(id))
+    const leftNodes = moves ? earlierNodes.filter((id) => !laterNodes.includes(id)) : []
+    const folders = listDataMounts(before).filter(({ type }) => type === MountType.BIND)
+    return leftNodes
+      .flatMap((nodeId) => folders.map(({ source }) => ({ nodeId, source })))
+      .find(({ nodeId, source }) => !isEmpty(nodeId, source))
+  }
+  // A service with a new name does not know the node of its predecessor.
+  const isUnpinned = (earlierNodes.length === 1 || isRenamed(service, next)) && laterNodes.length > 1
   return listPlaces(view, service)
     .filter((place) => !isDatabasePlace(place) && !isEmpty(place.nodeId, place.source))
     .find(({ nodeId }) => earlierNodes.includes(nodeId) && (isUnpinned || !laterNodes.includes(nodeId)))

@@ -8,7 +8,7 @@ import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
 import { findBindSource, kindOf } from './bind-sources.ts'
 import { findDatabaseFiles } from './database-files.ts'
-import { hasFiles } from './has-files.ts'
+import { hasFiles, hasFilesInRoot } from './has-files.ts'
 import { findFoldersWith } from './marked-folders.ts'
 import { measureSpace, measureWritten } from './space.ts'
 
@@ -30,6 +30,7 @@ const JOBS = {
   findDatabaseFiles,
   findFoldersWith,
   hasFiles,
+  hasFilesInRoot,
   measureSpace,
   measureWritten,
   makePart: ({

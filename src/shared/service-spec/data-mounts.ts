@@ -34,3 +34,16 @@ export function locateFolder(spec: TaskSpec | undefined, path: string): DataFold
     below: resolvePath('/', `${mount.volume?.subpath ?? ''}/${path.slice(mount.target.length)}`).slice(1),
   }
 }
+
+/** Separates a source from a folder within it, where a node is asked whether that is empty. */
+export const WITHIN_SOURCE = '/./'
+
+/** Returns the folders of the old mounts that a new mount would cover. */
+export function listCoveredFolders(before: TaskSpec | undefined, next: TaskSpec | undefined): readonly DataFolder[] {
+  const targets = listDataMounts(before).map(({ target }) => resolvePath('/', target))
+  return listDataMounts(next)
+    .filter(({ target }) => !targets.includes(resolvePath('/', target)))
+    .flatMap(({ target }) => locateFolder(before, target) ?? [])
+}
+
+export const toFolderSource = ({ mount, below }: DataFolder): string => mount.source + WITHIN_SOURCE + below

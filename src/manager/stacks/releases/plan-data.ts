@@ -8,7 +8,7 @@ import { listDataMounts } from '../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
-import type { IsEmpty } from '../../volumes/index.ts'
+import { listHiddenFolders, type IsEmpty } from '../../volumes/index.ts'
 import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { listReleases } from './records.ts'
@@ -48,7 +48,7 @@ export function planData(
   })
   if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
     draft.warnings.push(
-      '--upgrade-database has no effect, because no service that has run PostgreSQL gets another image',
+      '--upgrade-database has no effect, because no service that has run PostgreSQL gets another image; after "stack rm", deploy the old version first',
     )
   return planned
 }
@@ -118,8 +118,9 @@ function askAboutSeparation(
   const clauses = [
     ...(loss === undefined ? [] : [`the database ${name} ${loss}`]),
     ...(mounts.length === 0 ? [] : [`${name} would no longer have ${mounts.map(formatMount).join(', ')}`]),
+    ...listHiddenFolders(view, old, spec, isEmpty).map((path) => `a new mount of ${name} would hide the files in ${path}`),
     ...(folder
-      ? [`${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}`]
+      ? [`${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}, unless a constraint keeps it there`]
       : []),
   ]
   if (clauses.length === 0) return undefined

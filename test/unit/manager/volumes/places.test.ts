@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { DataPlace, Mount, MountType, type Service } from '../../../../proto/gen/objects.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { bindingOf, describeLostDatabase, findEarlierDatabase } from '../../../../src/manager/volumes/index.ts'
-import { findLeftFolder, listLeftMounts } from '../../../../src/manager/volumes/index.ts'
+import { findLeftFolder, listHiddenFolders, listLeftMounts } from '../../../../src/manager/volumes/index.ts'
 import { recordPlaces } from '../../../../src/manager/volumes/places.ts'
 import { node, service, storeWith, task, volume, type ServiceFacts, type World } from './world.ts'
 
@@ -71,6 +71,35 @@ for (const [constraints, isEmpty, asks] of [
     const next = withMount('/srv', '/data', [], { constraints }).spec!
     assert.equal(store.view((view) => findLeftFolder(view, stored, next, () => isEmpty)) !== undefined, asks)
   })
+
+const toRenamed = ({ spec }: Service) => ({ ...spec!, annotations: { ...spec!.annotations!, name: 'site' } })
+
+test('a renamed service may leave the node of its host folder, and does leave a folder that has its name', async () => {
+  const { store, stored } = await report(withMount('/srv/{{.Service.Name}}', '/data'), { source: '/srv/app' })
+  assert.equal(store.view((view) => findLeftFolder(view, stored, toRenamed(stored), () => false))?.nodeId, 'a')
+  assert.equal(store.view((view) => listLeftMounts(view, stored, toRenamed(stored), () => false)).length, 1)
+})
+
+test('a global service leaves its host folder if it goes to another node, but not if it spreads', async () => {
+  const pinned = withMount('/srv', '/data', [], { constraints: ['node.hostname==a'] })
+  const mode = { mode: { $case: 'global', value: {} } } as const
+  const { store, stored } = await report({ ...pinned, spec: { ...pinned.spec!, mode } }, {})
+  const findLeft = (constraints: readonly string[]) =>
+    store.view((view) => findLeftFolder(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false))
+  assert.deepEqual([['node.hostname==b'], []].map(findLeft), [{ nodeId: 'a', source: '/srv' }, undefined])
+})
+
+test('a new mount within an old one is reported if it covers files', async () => {
+  const { store, stored } = await report(withMount('data', '/data'), {})
+  const mounts = [
+    Mount.create({ type: MountType.VOLUME, source: 'data', target: '/data' }),
+    Mount.create({ type: MountType.VOLUME, source: 'uploads', target: '/data/uploads' }),
+    Mount.create({ type: MountType.VOLUME, source: 'new', target: '/data/new' }),
+  ]
+  const next = withContainer(stored.spec!, { mounts })
+  const hidden = store.view((view) => listHiddenFolders(view, stored, next, (_node, source) => source === 'data/./new'))
+  assert.deepEqual(hidden, ['data/uploads'])
+})
 
 const sources = fc.constantFrom('data', '/srv')
 const targets = fc.constantFrom('/data', '/data/pg', '/datapg')
