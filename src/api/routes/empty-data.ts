@@ -4,7 +4,12 @@ import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { EmptyData, WantedStack } from '../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Peers } from '../../shared/peer/index.ts'
-import { listCoveredFolders, listDataMounts, toFolderSource, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import {
+  listCoveredFolders,
+  listDataMounts,
+  toFolderSource,
+  toMountKey,
+} from '../../shared/service-spec/data-mounts.ts'
 import type { ControlClient } from '../control-client.ts'
 
 /** They must fit into one call to a node. Further ones count as not empty, as do those of a node that is late. */

@@ -232,7 +232,8 @@ const prune: CommandSpec = {
       cli.stdout.write(`Deleted Volumes:\n${(report.VolumesDeleted ?? []).join('\n')}\n\n`)
     let reclaimed = report.SpaceReclaimed
     if (options['purge'] === true)
-      for (const name of report.VolumesDeleted ?? []) reclaimed += (await purgeJustRemoved(cli, name, earlier, { local: true })) ?? 0
+      for (const name of report.VolumesDeleted ?? [])
+        reclaimed += (await purgeJustRemoved(cli, name, earlier, { local: true })) ?? 0
     cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
     return 0
   },

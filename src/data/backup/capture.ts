@@ -109,7 +109,7 @@ export interface FolderCopy {
 }
 
 /** Copies while containers write, until few changes are left for the last pass. */
-export async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
+async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
   for (let count = 0, tookMs = Infinity; count < LIVE_PASSES && tookMs > SHORT_PASS_MS; count += 1) {
     const startMs = clock.monotonicMs()
     await copyOnce(clock, copies, { live: true, signal })

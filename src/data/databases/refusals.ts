@@ -10,7 +10,9 @@ export function formatMissingDatabase(task: Task, earlier: DataPlace, paths: rea
   const isSamePlace =
     paths.includes(earlier.path) && locateFolder(task.spec, earlier.path)?.mount.source === earlier.source
   const place = `${earlier.source}${isElsewhere ? ' of another node' : ''}, at ${earlier.path}`
-  const ofSamePlace = isElsewhere ? 'bring that node back, or copy the folder' : 'if its disk is not mounted, mount it; after a restore, deploy the version of that time'
+  const ofSamePlace = isElsewhere
+    ? 'bring that node back, or copy the folder'
+    : 'if its disk is not mounted, mount it; after a restore, deploy the version of that time'
   return (
     `database not found in ${paths[0] ?? earlier.path}: it was in ${place}; ` +
     `${isSamePlace ? ofSamePlace : 'correct the mount or the folder'}; ` +

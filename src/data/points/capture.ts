@@ -3,17 +3,13 @@ import type { Volume } from '../../../proto/gen/objects.ts'
 import { claimSpace, usedSpace, type KeptData, type LiveVolume, type PointFacts } from '../../runtime/volume/index.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import {
-  copyAhead,
-  copyOnce,
-  requireVolume,
-  whileUnchanged,
-  type FolderCopy,
-  type WantedVolume,
-} from '../backup/capture.ts'
+import { copyOnce, requireVolume, whileUnchanged, type FolderCopy, type WantedVolume } from '../backup/capture.ts'
 import type { PointComponents } from './contract.ts'
 import { placeOf, type PointSpace } from './space.ts'
 import { toDescription } from './store.ts'
+
+/** A pass copies each changed file as a whole, and a database keeps changing its largest ones. So an early repetition gains nothing. */
+const REPEAT_AFTER_MS = 15_000
 
 interface Draft {
   readonly volume: Volume
@@ -50,9 +46,10 @@ export class PointCapture implements AsyncDisposable {
     const { clock, disk } = this.#components
     const live = requireVolume(disk, toWanted(volume))
     const { copy } = this.#drafts.get(live.dataId) ?? (await this.#createDraft(volume, live, maxBytes, signal))
-    if (copy === undefined || (copy.since !== undefined && !live.isMounted)) return
+    if (copy === undefined) return
+    if (copy.since !== undefined && (!live.isMounted || clock.wallMs() - copy.since.wallMs < REPEAT_AFTER_MS)) return
     using claim = await claimSpace(clock, copy.target, { bytes: 0, purpose: 'the restore point' })
-    await copyAhead(clock, [copy], AbortSignal.any([signal, claim.signal]))
+    await copyOnce(clock, [copy], { live: true, signal: AbortSignal.any([signal, claim.signal]) })
   }
 
   async #createDraft(volume: Volume, live: LiveVolume, maxBytes: number, signal: AbortSignal): Promise<Draft> {

@@ -1,7 +1,13 @@
 /** Tells from which of its data a new spec would separate a service. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type DataPlace, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { listCoveredFolders, listDataMounts, locateFolder, toFolderSource, toMountKey } from '../../shared/service-spec/data-mounts.ts'
+import {
+  listCoveredFolders,
+  listDataMounts,
+  locateFolder,
+  toFolderSource,
+  toMountKey,
+} from '../../shared/service-spec/data-mounts.ts'
 import { DATABASES, toServer } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
@@ -77,7 +83,12 @@ export function listLeftMounts(
 }
 
 /** Returns the folders that may have files, and that a new mount of `next` would cover: `shop_data/uploads`. */
-export function listHiddenFolders(view: ReadView, service: Service, next: ServiceSpec, isEmpty: IsEmpty): readonly string[] {
+export function listHiddenFolders(
+  view: ReadView,
+  service: Service,
+  next: ServiceSpec,
+  isEmpty: IsEmpty,
+): readonly string[] {
   if (movePolicyOf(service) === 'cache') return []
   const kept = new Set(listDataMounts(next.task).map(toMountKey))
   return listCoveredFolders(service.spec?.task, next.task)

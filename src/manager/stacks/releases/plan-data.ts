@@ -118,9 +118,13 @@ function askAboutSeparation(
   const clauses = [
     ...(loss === undefined ? [] : [`the database ${name} ${loss}`]),
     ...(mounts.length === 0 ? [] : [`${name} would no longer have ${mounts.map(formatMount).join(', ')}`]),
-    ...listHiddenFolders(view, old, spec, isEmpty).map((path) => `a new mount of ${name} would hide the files in ${path}`),
+    ...listHiddenFolders(view, old, spec, isEmpty).map(
+      (path) => `a new mount of ${name} would hide the files in ${path}`,
+    ),
     ...(folder
-      ? [`${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}, unless a constraint keeps it there`]
+      ? [
+          `${name} could leave node ${hostnameOf(view, folder.nodeId)} and its files in ${folder.source}, unless a constraint keeps it there`,
+        ]
       : []),
   ]
   if (clauses.length === 0) return undefined

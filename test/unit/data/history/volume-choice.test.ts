@@ -43,7 +43,11 @@ const CASES: readonly (readonly [string, Case, string])[] = [
     { items: [item(2), item(1, REMOVED, earlier)] },
     'point-ambiguous',
   ],
-  ['refuses to choose between two removals', { volumes: [], items: [item(2, REMOVED), item(1, REMOVED, earlier)] }, 'point-ambiguous'],
+  [
+    'refuses to choose between two removals',
+    { volumes: [], items: [item(2, REMOVED), item(1, REMOVED, earlier)] },
+    'point-ambiguous',
+  ],
   ["never takes another replica's data", { items: [item(2, REMOVED, replica), item(1)] }, '1'],
   ['refuses to choose between replicas', { volumes: [db, replica], items: [item(1)] }, 'volume-ambiguous'],
   [

@@ -85,7 +85,9 @@ test('a global service leaves its host folder if it goes to another node, but no
   const mode = { mode: { $case: 'global', value: {} } } as const
   const { store, stored } = await report({ ...pinned, spec: { ...pinned.spec!, mode } }, {})
   const findLeft = (constraints: readonly string[]) =>
-    store.view((view) => findLeftFolder(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false))
+    store.view((view) =>
+      findLeftFolder(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false),
+    )
   assert.deepEqual([['node.hostname==b'], []].map(findLeft), [{ nodeId: 'a', source: '/srv' }, undefined])
 })
 
