@@ -3,6 +3,7 @@ import { splitCleanPath } from '../base/clean-path.ts'
 import { BuildArguments, type ArgumentValues } from './arguments.ts'
 import { expandWord, instructionAllowance } from './expand.ts'
 import type { Instruction } from './instructions.ts'
+import { KnownVariables } from './known-variables.ts'
 import { errorAtLine } from './lines.ts'
 import { readMountFields } from './mount.ts'
 import { findTarget, parseDockerfile, parseTriggers, stageNamed, type Dockerfile, type Stage } from './stages.ts'
@@ -49,11 +50,12 @@ export class BuildPlan implements BuildInputs {
   /** The given names, by `toContextName`. */
   readonly #contextNames: ReadonlyMap<string, string>
   readonly #work = instructionAllowance()
+  readonly #variableWork = instructionAllowance()
   readonly #needed = new Set<number>()
   /** The stages whose ONBUILD instructions run. */
   readonly #triggered = new Set<number>()
   readonly #images = new Set<string>()
-  /** For each context, the paths as they are written. */
+  /** For each context, the paths that are read. One that is not known counts as the root. */
   readonly #paths = new Map<string, Set<string>>()
   readonly #cleanPaths = new Map<string, readonly string[] | undefined>()
   #hasUnknownReads = false
@@ -93,7 +95,7 @@ export class BuildPlan implements BuildInputs {
 
   #listPaths(context: string): readonly string[] | undefined {
     const written = [...(this.#paths.get(context) ?? [])]
-    if (this.#hasUnknownReads || written.some(isExpanded)) return undefined
+    if (this.#hasUnknownReads) return undefined
     const paths = new Set(written.map((path) => splitCleanPath(path).join('/')))
     return paths.has('') ? undefined : [...paths]
   }
@@ -139,12 +141,22 @@ export class BuildPlan implements BuildInputs {
     this.#needed.add(index)
     const base = this.baseOf(index)
     this.#use(base, '/')
+    const variables = new KnownVariables(this.arguments, this.#dockerfile.escape, this.#variableWork)
     const instructions = [...this.#takeTriggers(base), ...(this.stages[index]?.instructions ?? [])]
-    for (const { from, path } of instructions.flatMap(listReads)) {
-      // The stage's own variables may give the name another meaning.
-      this.#hasUnknownReads ||= isExpanded(from)
-      this.#use(this.originOf(this.expand(from), index), path)
+    const hasVariables = instructions.flatMap(listReads).some(({ path }) => isExpanded(path))
+    for (const instruction of instructions) {
+      if (hasVariables) variables.apply(instruction)
+      for (const read of listReads(instruction)) this.#read(read, index, variables)
     }
+  }
+
+  #read({ from, path }: Read, index: number, variables: KnownVariables): void {
+    // The stage's own variables may give the name another meaning.
+    this.#hasUnknownReads ||= isExpanded(from)
+    const known = isExpanded(path) ? (variables.expand(path) ?? '/') : path
+    if (isAddress(known)) return
+    // Clients differ in how they match a pattern with escapes.
+    this.#use(this.originOf(this.expand(from), index), known.includes('\\') ? '/' : known)
   }
 
   /** Returns the ONBUILD instructions of a stage, but only once: a thousand stages can have the same base. */
@@ -182,6 +194,8 @@ export function listBuildInputs(text: string, { target, args, platform, contexts
 /** Returns whether the value of a word can differ from its text. */
 const isExpanded = (word: string): boolean => /[$"'\\`]/.test(word)
 
+const isAddress = (source: string): boolean => /^(?:https?|git):\/\//.test(source)
+
 /** A path that an instruction reads from a context, stage or image. Neither word is expanded. */
 interface Read {
   readonly from: string
@@ -192,7 +206,7 @@ interface Read {
 export function listReads(instruction: Instruction): readonly Read[] {
   if (instruction.is === 'RUN') return instruction.mounts.flatMap(listMountReads)
   if (instruction.is !== 'COPY' && instruction.is !== 'ADD') return []
-  const local = instruction.sources.filter((source) => !/^(?:https?|git):\/\//.test(source))
+  const local = instruction.sources.filter((source) => !isAddress(source))
   return local.map((path) => ({ from: instruction.from, path }))
 }
 

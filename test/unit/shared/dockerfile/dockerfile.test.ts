@@ -237,6 +237,9 @@ describe('paths used from the context', () => {
     ['COPY . /', undefined],
     ['COPY a/../.. /', undefined],
     ['COPY a $B /', undefined],
+    ['ARG V=1\nENV V=2 W=$V\nCOPY "v${V}" w$W /', ['v2', 'w1']],
+    ['ENV V=1\nARG V=${OF_BASE:-2}\nCOPY v$V /', undefined],
+    ['ARG URL=https://x.example/y\nADD $URL /', []],
     ['COPY ["a b", "/"]', ['a b']],
     ['RUN --mount=target=/src true', undefined],
   ] as const)
