@@ -6,9 +6,9 @@ const UNIT_BYTES: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 
 /** Parses a duration of Go's form `1m30s`. Returns undefined for any other text. */
 export function durationNs(text: string): number | undefined {
   if (text === '0') return 0
-  if (!/^[-+]?(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) return undefined
+  if (!/^[-+]?((\d+(\.\d+)?|\.\d+)(ns|us|µs|ms|s|m|h))+$/.test(text)) return undefined
   let total = 0
-  for (const [, value, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
+  for (const [, value, unit] of text.matchAll(/([\d.]+)(ns|us|µs|ms|s|m|h)/g))
     total += Number(value) * (UNIT_NS[unit ?? ''] ?? 0)
   return Math.round(text.startsWith('-') ? -total : total)
 }

@@ -59,7 +59,7 @@ const FOLDER_SOURCES = words('. ./ src src/ src/. src/* s?c empty to-folder *')
 const IMAGE_SOURCES = words('/home/app /home/ /home/app/* home/app/own /srv /etc/pass* /etc/none*')
 const INVALID = [
   ...[
-    'COPY missing /',
+    'COPY absent /',
     'COPY missing/* /x/',
     'COPY a.txt /etc/passwd/x',
     'COPY src /etc/passwd',

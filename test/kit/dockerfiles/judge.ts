@@ -58,6 +58,8 @@ const IMAGES = {
 const ONLY_BUILDKIT_REFUSES = [
   /cannot replace to directory/,
   /cannot copy to non-directory/,
+  // A folder that a pattern matches has a broken link.
+  /"\/missing": not found/,
   // The folder of a pattern without a match exists, but buildx has not sent it.
   /lstat \S+\/(?:etc|src): no such file/,
 ]
