@@ -6239,6 +6239,12 @@ components:
           items:
             type: string
           description: The names that the project refers to, as in `${NAME}`.
+        Reserved:
+          description: The stack's variables that earlier releases have used elsewhere. The only env file does not take them for
+            new ones.
+          type: array
+          items:
+            type: string
         EnvFiles:
           type: object
           additionalProperties:

@@ -58,6 +58,8 @@ export async function readProject(
     isLocal: (path: string) => localFiles.has(path),
   }
   const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes('local-variables')
+  if (options['storeVariables'] === true && Object.keys(stackVariables).length > 0)
+    cli.stderr.write(`--store-variables replaces no variable that ${stack} has already; "essaim stack env set" does\n`)
   const mayStore = mayOffer || options['storeVariables'] === true
   const newVariables = mayStore ? await chooseNewVariables(cli, toRelease(loaded, input), options) : {}
   const file = mayStore

@@ -18,13 +18,13 @@ export function parseKey(key: string): { readonly file: string; readonly name: s
 
 /** Returns the keys of the stack's variables that an env file gets. Of two with the same name, the later one counts. */
 export function selectKeys(
-  { Mentioned, EnvFiles }: VariableUsage,
+  { Mentioned, Reserved = [], EnvFiles }: VariableUsage,
   file: string,
   keys: readonly string[],
 ): readonly string[] {
   const listed = new Set(Object.hasOwn(EnvFiles, file) ? EnvFiles[file] : [])
   const takesNewNames = file === DOT_ENV || Object.keys(EnvFiles).length === 1
-  const claimed = file === DOT_ENV ? Object.values(EnvFiles).flat() : Mentioned
+  const claimed = file === DOT_ENV ? Object.values(EnvFiles).flat() : Mentioned.concat(Reserved)
   const ofOthers = new Set(takesNewNames ? claimed : [])
   const general = keys.filter((key) => parseKey(key).file === '')
   return [

@@ -10,6 +10,9 @@ import { contentOf, listReleases, listServices } from './records.ts'
 
 /** A project in a folder of another name is the same if more than this share of its marks are. */
 const SAME_PROJECT_SHARE = 2 / 3
+/** The same in a folder of the same name, such as `deploy`. There, a tiny project may change completely. */
+const SAME_FOLDER_SHARE = 1 / 4
+const MIN_MARKS = 5
 
 /** Call this when the draft has the new services. @param existing the stack's services before */
 export function askAboutMistakes(draft: Draft, wanted: WantedStack, existing: readonly Service[]): void {
@@ -28,7 +31,7 @@ function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: 
   const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
-    const Text = `${stack} was deployed from the folder ${running.Folder}, and ${project.Folder} seems to be another project, which would replace it`
+    const Text = `${stack} was deployed from the folder ${running.Folder}, and this one seems to be another project, which would replace it`
     questions.push({ ID: 'other-project', Text })
     return
   }
@@ -42,9 +45,10 @@ function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: 
 
 /** One folder often has more files than the other, so the smaller one is the measure. */
 function isOtherProject(running: ReleaseProject, project: ReleaseProject): boolean {
-  if (running.Folder === project.Folder) return false
   const common = new Set(running.Marks).intersection(new Set(project.Marks))
-  return common.size <= Math.min(running.Marks.length, project.Marks.length) * SAME_PROJECT_SHARE
+  const count = Math.min(running.Marks.length, project.Marks.length)
+  if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_FOLDER_SHARE
+  return common.size <= count * SAME_PROJECT_SHARE
 }
 
 /** One alternative of a router's rule. */

@@ -23,8 +23,8 @@ import { baseNameOf, findCurrentVersion, referencesOf } from './plan-files.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases, listServices } from './records.ts'
 import { specLeftBy, stackOfSpec } from './records.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from './specs.ts'
-import { keepVariables } from './variables/keep.ts'
-import { readRecord } from './variables/record.ts'
+import { keepVariables, restoreVariables } from './variables/keep.ts'
+import { listFiles } from './variables/payloads.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -43,9 +43,9 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const target = request.data ? planDataRollback(draft, chosen) : chosen
   if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
-  draft.variables = readRecord(content)
   const earlier = listRestored(draft, target)
-  const restored = request.oldVariables === true ? earlier : keepVariables(draft, target, earlier)
+  const { entries: restored, secrets } =
+    request.oldVariables === true ? restoreVariables(draft, target, earlier) : keepVariables(draft, target, earlier)
   if (!request.data && differs(draft, earlier) && !differs(draft, restored))
     throw refuse(
       target,
@@ -72,9 +72,10 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const networks = Object.values(content.networks).filter(
     (spec) => stackOfSpec(spec) === stack && isMissing(nameOf({ spec })),
   )
-  const filesOf = (kind: 'secret' | 'config'): readonly string[] =>
-    services.flatMap(({ spec }) => referencesOf(kind, spec).map(({ objectName }) => objectName))
-  const files = { externalSecrets: filesOf('secret'), externalConfigs: filesOf('config') }
+  const files = listFiles(
+    services.map(({ spec }) => spec),
+    secrets,
+  )
   const about = { ...describeProject(target, content), projectJson: content.projectJson, prune: true }
   return { target, images, wanted: { ...WantedStack.create(), services, networks, ...files, ...about } }
 }

@@ -23,6 +23,8 @@ export type StackVariablesUpdate = Infer<typeof StackVariablesUpdate>
 export const VariableUsage = z.object({
   /** The names that the project refers to, as in `${NAME}`. */
   Mentioned: TEXTS,
+  /** The stack's variables that earlier releases have used elsewhere. The only env file does not take them for new ones. */
+  Reserved: z.optional(TEXTS),
   /** For each env file of a service: the names in it that the stack's variables replace. */
   EnvFiles: z.record(TEXT, TEXTS),
 })

@@ -80,6 +80,7 @@ export class EnvFiles {
     const direct = [...this.references.map(({ name }) => name), ...inFiles]
     this.usage = {
       Mentioned: [...withIndirectNames(direct, [...project.defaults.values()].flat())].sort(),
+      Reserved: listReserved(deployed.usage).filter((name) => Object.hasOwn(project.stackVariables, name)),
       EnvFiles: Object.fromEntries(this.all.map((file) => [file.name, this.#listReplaced(file, deployed)])),
     }
   }
@@ -145,6 +146,13 @@ export class EnvFiles {
     })
     return [...ofFiles, ...describeUnused(this.usage, keys, variablesOf)]
   }
+}
+
+/** The password of a removed service must not pass to the one that is left. */
+function listReserved(earlier: VariableUsage | undefined): readonly string[] {
+  const { Mentioned = [], Reserved = [], EnvFiles: files = {} } = earlier ?? {}
+  const lists = Object.values(files)
+  return [...new Set([...Mentioned, ...Reserved, ...(lists.length > 1 ? lists.flat() : [])])].sort()
 }
 
 function findAmbiguous(filesOfServices: readonly (readonly EnvFile[])[]): ReadonlySet<string> {

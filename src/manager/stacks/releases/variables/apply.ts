@@ -1,7 +1,7 @@
 /** Turns what runs into the request of a release with the stack's current variables. */
 import { isDeepStrictEqual } from 'node:util'
-import { ReleaseOrigin, ReleaseService, ReleaseState, SecretSpec } from '../../../../../proto/gen/objects.ts'
-import type { FileReference, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { WantedStack } from '../../../../../proto/gen/releases.ts'
 import { ADMIN, imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
@@ -9,15 +9,12 @@ import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
 import { requireTrustedVariables } from '../../../control/variables.ts'
 import type { Draft } from '../draft.ts'
-import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from '../plan-files.ts'
-import { contentOf, listReleases, listServices, stackOfSpec } from '../records.ts'
+import { contentOf, listReleases, listServices } from '../records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
-import { runsOnce, withContainer } from '../specs.ts'
+import { runsOnce } from '../specs.ts'
 import { VariableChange } from './change.ts'
+import { listFiles, planPayloads, withPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
-
-/** The new content of secrets and configs, by the id of the version that it replaces. */
-type NewPayloads = ReadonlyMap<string, { readonly kind: PayloadKind; readonly spec: SecretSpec }>
 
 /** @throws failed-precondition `needs-deployment`, `deployer-variables`; invalid-argument `compose-file` */
 export function planApplication(draft: Draft): WantedStack {
@@ -52,6 +49,7 @@ export function planApplication(draft: Draft): WantedStack {
     }
   })
   change.finish()
+  warnOfSkipped(draft, record, change, running)
   askAboutFixedUses(draft, record, draft.untouched.size < services.length)
   draft.warnings.push(...describeUnused(record.Sources.Usage, Object.keys(readStored(view, stack)), stack))
   draft.images.push(...running.flatMap(({ task }) => imagesIn(task)))
@@ -85,49 +83,18 @@ function askAboutFixedUses(draft: Draft, { Fixed }: VariableRecord, hasOtherChan
   draft.questions.push({ ID: 'partial-variables', Text: `${why}. The earlier value would stay there` })
 }
 
-function planPayloads(
-  { writer: { view, stack } }: Draft,
-  { Payloads }: VariableRecord,
+/** A job gets a spec only when it runs, and the record knows only the services of the last deployment's file. */
+function warnOfSkipped(
+  { warnings }: Draft,
+  { Services }: VariableRecord,
   change: VariableChange,
   running: readonly ServiceSpec[],
-): NewPayloads {
-  const entries = FILE_KINDS.flatMap((kind) => {
-    const ids = new Set(running.flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)))
-    const own = [...ids].flatMap((id) => view.get(kind, id) ?? []).filter(({ spec }) => stackOfSpec(spec) === stack)
-    return own.flatMap((file) => {
-      const name = baseNameOf(file)
-      const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
-      if (template === undefined || file.spec === undefined) return []
-      const data = Buffer.from(change.after.expandLine(template.Content) ?? '')
-      if (data.equals(file.spec.data)) return []
-      const spec = SecretSpec.fromPartial({ ...file.spec, annotations: { ...file.spec.annotations, name }, data })
-      return [[file.id, { kind, spec }] as const]
-    })
-  })
-  return new Map(entries)
-}
-
-/** Names the changed files as a deployment does. The planner chooses their versions. */
-function withPayloads(spec: ServiceSpec, payloads: NewPayloads): ServiceSpec {
-  const rename = (reference: FileReference): FileReference => {
-    const payload = payloads.get(reference.objectId)
-    return payload ? { ...reference, objectId: '', objectName: nameOf(payload) } : reference
-  }
-  return withContainer(spec, {
-    secrets: referencesOf('secret', spec).map(rename),
-    configs: referencesOf('config', spec).map(rename),
-  })
-}
-
-function listFiles(running: readonly ServiceSpec[], payloads: NewPayloads): Partial<WantedStack> {
-  const listChanged = (kind: PayloadKind) =>
-    [...payloads.values()].filter((each) => each.kind === kind).map(({ spec }) => spec)
-  const listKept = (kind: PayloadKind) =>
-    running.flatMap((spec) => referencesOf(kind, spec).map(({ objectName }) => objectName))
-  return {
-    secrets: listChanged('secret'),
-    configs: listChanged('config'),
-    externalSecrets: listKept('secret'),
-    externalConfigs: listKept('config'),
+): void {
+  for (const spec of running) {
+    const name = nameOf({ spec })
+    if (Services.every(({ Name }) => Name !== name))
+      warnings.push(`${name} keeps its values, because it was not part of the last deployment`)
+    else if (runsOnce(spec) && !isDeepStrictEqual(change.withEnvironment(spec), spec))
+      warnings.push(`the job ${name} keeps its values until the next deployment, also for "essaim stack run"`)
   }
 }

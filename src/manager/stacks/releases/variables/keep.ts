@@ -1,27 +1,42 @@
 /** Keeps the current values of the variables in a rollback, so that it brings back no leaked key and no old password. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { formatNames, type VariableFile, type VariableSources } from '../../../../shared/api-types/stack-variables.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import {
+  formatNames,
+  listUnused,
+  type VariableFile,
+  type VariableSources,
+} from '../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from '../draft.ts'
 import { contentOf, findService } from '../records.ts'
 import { runsOnce } from '../specs.ts'
 import { VariableChange } from './change.ts'
-import { findRunningContent, readRecord, type VariableRecord } from './record.ts'
+import { NO_PAYLOADS, planPayloads, withPayloads, type NewPayloads } from './payloads.ts'
+import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
+interface Kept {
+  readonly entries: readonly Entry[]
+  readonly secrets: NewPayloads
+}
+
 /** Returns the services of an earlier release with the current values in their environments and commands. */
-export function keepVariables(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
+export function keepVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
   const { view, stack } = draft.writer
   const record = readRecord(contentOf(view, target))
   if (record === undefined) {
     warnOfOldValues(draft, target, entries)
-    return entries
+    return { entries, secrets: NO_PAYLOADS }
   }
   const change = createChange(draft, record, readRecord(findRunningContent(view, stack)) ?? record)
+  const secrets = planSecrets(draft, record, change, entries)
   const kept = entries.map((entry) =>
-    runsOnce(entry.spec) ? entry : { ...entry, spec: change.attribute(entry.spec, change.withEnvironment(entry.spec)) },
+    runsOnce(entry.spec)
+      ? entry
+      : { ...entry, spec: change.attribute(entry.spec, withPayloads(change.withEnvironment(entry.spec), secrets)) },
   )
   change.finish()
   if (change.changed.size > 0) {
@@ -35,7 +50,46 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
     draft.warnings.push(
       `the labels of ${name} return to earlier values of variables; "essaim stack env apply ${stack}" gives them the current ones`,
     )
-  return kept
+  return { entries: kept, secrets }
+}
+
+/** Returns the services as they were. The stack's variables do not change. */
+export function restoreVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
+  const { view, stack } = draft.writer
+  const stored = readStored(view, stack)
+  draft.variables = readRecord(contentOf(view, target))
+  const { Stack = {}, Usage } = draft.variables?.Sources ?? {}
+  const changed = Object.keys({ ...Stack, ...stored }).filter((key) => Stack[key] !== stored[key])
+  const used = Usage ? [...new Set(changed).difference(new Set(listUnused(Usage, changed)))] : []
+  if (used.length > 0)
+    draft.warnings.push(
+      `the next deployment brings the newer values of ${formatNames(used)} back, unless you change them with "essaim stack env set ${stack} NAME=value"`,
+    )
+  return { entries, secrets: NO_PAYLOADS }
+}
+
+/** A secret in use keeps its content anyway. One that was renamed since would bring its old value back. */
+function planSecrets(
+  { writer, warnings }: Draft,
+  record: VariableRecord,
+  change: VariableChange,
+  entries: readonly Entry[],
+): NewPayloads {
+  const outdated = [
+    ...planPayloads(
+      { writer },
+      record,
+      change,
+      entries.map(({ spec }) => spec),
+    ),
+  ]
+  for (const [, config] of outdated.filter(([, { kind }]) => kind === 'config'))
+    warnings.push(
+      `the config ${nameOf(config)} returns to earlier values of variables; "essaim stack env apply ${writer.stack}" gives it the current ones`,
+    )
+  return new Map(
+    outdated.filter(([id, { kind }]) => kind === 'secret' && [...writer.view.servicesUsing(kind, id)].length === 0),
+  )
 }
 
 function createChange(draft: Draft, record: VariableRecord, running: VariableRecord): VariableChange {
@@ -55,11 +109,7 @@ const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
  */
 function withRunningValues({ Sources: earlier, Fixed }: VariableRecord, running: VariableSources): VariableSources {
   const known = new Set(running.Usage.Mentioned)
-  const runningFiles = toFilesByName(running)
-  const EnvFiles = [...toFilesByName(earlier).values()].map((file) => {
-    const current = runningFiles.get(file.Name) ?? file
-    return isTracked(file) && isTracked(current) ? file : current
-  })
+  const EnvFiles = mergeFiles(earlier, running)
   const runningNames = new Map(Object.entries(running.Usage.EnvFiles))
   const names = Object.entries(earlier.Usage.EnvFiles).map(
     ([file, own]) => [file, [...new Set([...own, ...(runningNames.get(file) ?? [])])]] as const,
@@ -76,11 +126,31 @@ function withRunningValues({ Sources: earlier, Fixed }: VariableRecord, running:
   return {
     ...earlier,
     // What the running release gives to one service must not flow into the env file of another.
-    Usage: { Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])], EnvFiles: Object.fromEntries(names) },
+    Usage: {
+      Reserved: running.Usage.Reserved ?? [],
+      Mentioned: [...new Set([...earlier.Usage.Mentioned, ...known])],
+      EnvFiles: Object.fromEntries(names),
+    },
     Shell: { ...running.Shell, ...Object.fromEntries(returning) },
     Defaults,
     EnvFiles,
   }
+}
+
+/** The earlier code may need a line that was dropped since. A local file that is gone may have another name by now. */
+function mergeFiles(earlier: VariableSources, running: VariableSources): readonly VariableFile[] {
+  const earlierFiles = toFilesByName(earlier)
+  const runningFiles = toFilesByName(running)
+  const gone = [...earlierFiles.values()].filter((file) => !runningFiles.has(file.Name) && !isTracked(file))
+  const added = [...runningFiles.values()].filter((file) => !earlierFiles.has(file.Name) && !isTracked(file))
+  const successor = gone.length === 1 && added.length === 1 ? added[0] : undefined
+  return [...earlierFiles.values()].map((file) => {
+    const current = runningFiles.get(file.Name)
+    if (isTracked(file) && isTracked(current ?? file)) return file
+    const lines = new Map((current ?? successor)?.Lines.map((line) => [line.Name, line]))
+    if (current === undefined) return { ...file, Lines: file.Lines.map((line) => lines.get(line.Name) ?? line) }
+    return { ...current, Lines: [...current.Lines, ...file.Lines.filter(({ Name }) => !lines.has(Name))] }
+  })
 }
 
 /** Otherwise the list would grow with each rollback. */

@@ -1,7 +1,13 @@
 /** Records the variables of a deployment, and asks about them. */
 import type { WantedStack } from '../../../../../proto/gen/releases.ts'
 import { ADMIN } from '../../../../shared/access/index.ts'
-import { formatFileKeys, formatNames, parseKey, selectKeys } from '../../../../shared/api-types/stack-variables.ts'
+import {
+  formatFileKeys,
+  formatNames,
+  parseKey,
+  selectKeys,
+  toFileKey,
+} from '../../../../shared/api-types/stack-variables.ts'
 import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
 import type { Draft } from '../draft.ts'
 import { listServices, MAX_CONTENT_BYTES } from '../records.ts'
@@ -17,7 +23,12 @@ export const TOO_LARGE =
 
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
   const lists = Object.values(Usage.EnvFiles)
-  const names = STORED_NAMES + Object.keys(Stack).length + Usage.Mentioned.length + lists.flat().length
+  const names =
+    STORED_NAMES +
+    Object.keys(Stack).length +
+    Usage.Mentioned.length +
+    (Usage.Reserved?.length ?? 0) +
+    lists.flat().length
   return Math.max(lists.length, EnvFiles.length) * names > MAX_COMPARISONS
 }
 
@@ -42,17 +53,34 @@ export function planVariables(draft: Draft, { variablesJson }: WantedStack): voi
   draft.variables = record
 }
 
-function askAboutLocalValues(draft: Draft, { Local }: VariableRecord, running: VariableRecord | undefined): void {
+function askAboutLocalValues(draft: Draft, record: VariableRecord, running: VariableRecord | undefined): void {
   const { view, stack } = draft.writer
-  const changed = Object.keys(Local).filter((key) => Local[key] !== running?.Local[key])
+  const { Local } = record
+  const changed = [
+    ...Object.keys(Local).filter((key) => Local[key] !== running?.Local[key]),
+    ...listDroppedLines(record, running),
+  ]
   if (changed.length === 0) return
-  const what = `${running ? 'new or changed values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
+  const what = `${running ? 'new, changed or dropped values' : 'values'} come from files that are not in git: ${formatFileKeys(changed)}`
   const Text = `these ${what}. "essaim stack env set ${stack} NAME=value" replaces one, and --store-variables keeps them all in the cluster`
   // Without a record, nobody knows which of them the services have already.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
   if (isComparable && Object.keys(readStored(view, stack)).length > 0)
     draft.questions.push({ ID: 'local-variables', Text })
   else draft.warnings.push(Text)
+}
+
+/** Returns the keys of the lines that a colleague's env file had, and this user's lacks. */
+function listDroppedLines({ Sources }: VariableRecord, running: VariableRecord | undefined): readonly string[] {
+  const earlierFiles = new Map(running?.Sources.EnvFiles.map((file) => [file.Name, file]))
+  const names = new Map(Object.entries(Sources.Usage.EnvFiles))
+  return [...new Map(Sources.EnvFiles.map((file) => [file.Name, file])).values()].flatMap(({ Name, State, Lines }) => {
+    if (State !== 'local') return []
+    const stored = selectKeys(Sources.Usage, Name, Object.keys(Sources.Stack)).map((key) => parseKey(key).name)
+    const present = new Set([...stored, ...(names.get(Name) ?? []), ...Lines.map((line) => line.Name)])
+    const dropped = earlierFiles.get(Name)?.Lines.filter((line) => !present.has(line.Name)) ?? []
+    return dropped.map((line) => toFileKey(Name, line.Name))
+  })
 }
 
 /** Includes the values from a colleague's env file that this user lacks. */

@@ -135,7 +135,7 @@ test('once a stack has variables, a new or changed value from a local file needs
   await team.scene.deploy(withFiles('DEBUG=hush'))
   await team.setVariables('admin', { KEY: 'k' })
   assert.deepEqual(await listQuestions(team, withFiles('DEBUG=hush\nKEY=mine\nMODE=dev', 'NEW=1')), [])
-  for (const local of ['DEBUG=1', 'DEBUG=hush\nNEW=1'])
+  for (const local of ['DEBUG=1', 'DEBUG=hush\nNEW=1', ''])
     assert.deepEqual(await listQuestions(team, withFiles(local)), ['local-variables'])
   assert.deepEqual(await listQuestions(team, toDeployment(team, { services, files: { 'tracked.env': '' } })), [
     'empty-variables',
@@ -169,6 +169,10 @@ test("a project's only env file gets new variables, but not those of another ser
   await team.setVariables('admin', { SMTP: 's', ROOT: 'r' })
   await deploy(team, { services: { web: { env_file: '.env.production' }, db: { environment: ['ROOT'] } } })
   assert.deepEqual([envOf(team, 'web'), envOf(team, 'db')], [['SMTP=s'], ['ROOT=r']])
+  for (const image of ['app:1', 'app:2'])
+    await deploy(team, { services: { web: { image, env_file: '.env.production' } } })
+  assert.deepEqual(envOf(team, 'web'), ['SMTP=s'])
+  assert.match((await team.scene.plan(APPLY)).Warnings.join(), /shop_db keeps its values/)
 })
 
 test('a rollback keeps the values of the stack, the shell and local files, and returns those in git', async () => {
@@ -187,6 +191,25 @@ test('a rollback keeps the values of the stack, the shell and local files, and r
     ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number: 1, oldVariables: true } } }),
   )
   assert.deepEqual(envOf(team, 'web'), ['CI=1', 'CODE=1', 'LOCAL=1', 'TAG=1', 'URL=db://1'])
+})
+
+test('a rollback brings a dropped line back, but no old value of a renamed secret or env file', async () => {
+  for (const renamed of ['a.env', 'b.env']) {
+    const team = await Team.start()
+    const toProject = (secret: string, file: string, text: string) => ({
+      services: { web: { env_file: file, secrets: [secret] } },
+      secrets: { [secret]: { environment: 'TOKEN' } },
+      files: { [file]: text },
+    })
+    await team.setVariables('admin', { TOKEN: 'leaked' })
+    await deploy(team, toProject('first', 'a.env', 'KEY=leaked\nOLD=1'))
+    await team.setVariables('admin', { TOKEN: 'fresh' })
+    await deploy(team, toProject('second', renamed, 'KEY=fresh'))
+    await team.scene.deploy(toRollback(1))
+    const { env, secrets } = containerOf(team.scene.service('shop_web')?.spec)!
+    assert.deepEqual(env, ['KEY=fresh', 'OLD=1'])
+    assert.equal(String(team.scene.view.get('secret', secrets[0]!.objectId)?.spec?.data), 'fresh')
+  }
 })
 
 test('a stack without a record gets no question, and a rollback to such a release says what returns', async () => {

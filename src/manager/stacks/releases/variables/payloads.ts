@@ -1,0 +1,67 @@
+/** Gives secrets and configs the content that their templates have with other values. */
+import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import type { WantedStack } from '../../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import type { Draft } from '../draft.ts'
+import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from '../plan-files.ts'
+import { stackOfSpec } from '../records.ts'
+import { withContainer } from '../specs.ts'
+import type { VariableChange } from './change.ts'
+import type { VariableRecord } from './record.ts'
+
+/** The new content of secrets and configs, by the id of the version that it replaces. */
+export type NewPayloads = ReadonlyMap<string, { readonly kind: PayloadKind; readonly spec: SecretSpec }>
+
+export const NO_PAYLOADS: NewPayloads = new Map()
+
+/** Returns the stack's own files in these specs whose content would change. */
+export function planPayloads(
+  { writer: { view, stack } }: Pick<Draft, 'writer'>,
+  { Payloads }: VariableRecord,
+  change: VariableChange,
+  specs: readonly ServiceSpec[],
+): NewPayloads {
+  const entries = FILE_KINDS.flatMap((kind) => {
+    const ids = new Set(specs.flatMap((spec) => referencesOf(kind, spec).map(({ objectId }) => objectId)))
+    const own = [...ids].flatMap((id) => view.get(kind, id) ?? []).filter(({ spec }) => stackOfSpec(spec) === stack)
+    return own.flatMap((file) => {
+      const name = baseNameOf(file)
+      const template = Payloads.find(({ Kind, Name }) => Kind === kind && Name === name)
+      if (template === undefined || file.spec === undefined) return []
+      const data = Buffer.from(change.after.expandLine(template.Content) ?? '')
+      if (data.equals(file.spec.data)) return []
+      const spec = SecretSpec.fromPartial({ ...file.spec, annotations: { ...file.spec.annotations, name }, data })
+      return [[file.id, { kind, spec }] as const]
+    })
+  })
+  return new Map(entries)
+}
+
+/** Names the changed files as a deployment does. The planner chooses their versions. */
+export function withPayloads(spec: ServiceSpec, payloads: NewPayloads): ServiceSpec {
+  const rename = (reference: FileReference): FileReference => {
+    const payload = payloads.get(reference.objectId)
+    return payload ? { ...reference, objectId: '', objectName: nameOf(payload) } : reference
+  }
+  return withContainer(spec, {
+    secrets: referencesOf('secret', spec).map(rename),
+    configs: referencesOf('config', spec).map(rename),
+  })
+}
+
+/** Returns the secrets and configs for the request of a release. */
+export function listFiles(specs: readonly ServiceSpec[], payloads: NewPayloads): Partial<WantedStack> {
+  const listChanged = (kind: PayloadKind) =>
+    [...payloads.values()].filter((each) => each.kind === kind).map(({ spec }) => spec)
+  const listKept = (kind: PayloadKind) =>
+    specs
+      .flatMap((spec) => referencesOf(kind, spec))
+      .filter(({ objectId }) => objectId !== '')
+      .map(({ objectName }) => objectName)
+  return {
+    secrets: listChanged('secret'),
+    configs: listChanged('config'),
+    externalSecrets: listKept('secret'),
+    externalConfigs: listKept('config'),
+  }
+}
