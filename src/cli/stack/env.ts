@@ -27,7 +27,10 @@ async function update(cli: Cli, id: string, body: StackVariablesUpdate, options:
   await cli.client().call('POST /stacks/{name}/variables', { params: { name: id }, body })
   const keys = Object.keys(body.Set ?? {})
   cli.stdout.write(toLines([...keys, ...(body.Remove ?? [])]))
-  if (options['apply'] === true) return await applyVariables(cli, stackOfVariables(id), options)
+  if (options['apply'] === true) {
+    cli.stderr.write('The change is stored, and stays so if it cannot be applied now.\n')
+    return await applyVariables(cli, stackOfVariables(id), options)
+  }
   // The change is made, so a failure of this question is no failure of the command.
   cli.stderr.write(toLines(await describeEffect(cli, id, keys).catch(() => [])))
   return 0
