@@ -63,7 +63,8 @@ export function isUndone({ migrations, restoredAtMs }: DataOrigin, run: Migratio
 /** Returns true if the migration mounts the volume, or can reach it through a database. */
 export function mayWriteTo(view: ReadView, { name }: MigrationRun, volume: Volume): boolean {
   if (volume.claims.some(({ serviceName }) => serviceName === name)) return true
-  return servicesUsing(view, volume).some((service) => runsDatabase(view, service))
+  // After `stack rm`, only the volume knows of its database.
+  return volume.database !== undefined || servicesUsing(view, volume).some((service) => runsDatabase(view, service))
 }
 
 export const listStackVolumes = (view: ReadView, stack: string): readonly Volume[] =>

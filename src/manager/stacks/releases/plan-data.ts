@@ -1,5 +1,5 @@
 /** Asks before a release separates a service from its data, or gives a database an image that may harm its files. */
-import { ReleaseState } from '../../../../proto/gen/objects.ts'
+import { MountType, ReleaseState } from '../../../../proto/gen/objects.ts'
 import type { Mount, ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
@@ -128,14 +128,25 @@ function askAboutSeparation(
       : []),
   ]
   if (clauses.length === 0) return undefined
-  const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : ''
-  const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${advice}`
+  const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : adviseOldName(old, spec)
+  const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${draft.isRollback ? '' : advice}`
   draft.questions.push({ ID: toQuestionId(name), Text })
   return loss === undefined && folder === undefined ? 'other-mounts' : 'place'
 }
 
 const UPGRADE_ADVICE =
   '. To take the data to a new major version of PostgreSQL, do not confirm this, but add --upgrade-database'
+
+/** Returns '' unless another volume takes the path of an old one. */
+function adviseOldName(old: Service, spec: ServiceSpec): string {
+  const listVolumes = (each: ServiceSpec | undefined): readonly Mount[] =>
+    listDataMounts(each?.task).filter(({ type }) => type === MountType.VOLUME)
+  for (const { source, target } of listVolumes(old.spec)) {
+    const successor = listVolumes(spec).find((mount) => mount.target === target && mount.source !== source)
+    if (successor) return `. To keep them, give the volume ${successor.source} the key "name: ${source}"`
+  }
+  return ''
+}
 
 const formatMount = ({ source, target }: Mount): string => `the files of ${source} in ${target}`
 

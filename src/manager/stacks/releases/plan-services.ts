@@ -352,7 +352,9 @@ function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readon
     if (dataFrom !== '') return true
     const undone = missing.find(({ name }) => name === entry.name)
     if (undone !== undefined) {
-      draft.warnings.push(`${entry.name} runs, because the restored data is older than ${formatRun(undone)}`)
+      draft.warnings.push(
+        `${entry.name} runs with the code of this release, because a restore has undone the run of ${formatRun(undone)}`,
+      )
       return true
     }
     if (entry.preStartOf !== '')

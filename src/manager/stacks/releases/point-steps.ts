@@ -123,7 +123,7 @@ export function advisePeriodicPoints(run: Run): void {
   if (plain === undefined) return
   const command = `essaim volume update --driver ${REPLICATED} --opt copies=1 ${plain.name}`
   run.note(
-    `to be able to undo a DELETE, "${command}" keeps the data of every minute, at about half the speed of writes`,
+    `tip: with a restore point for every minute, you can undo a DELETE, but writes are about half as fast; to get that, run "${command}"`,
   )
 }
 

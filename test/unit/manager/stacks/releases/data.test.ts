@@ -6,6 +6,7 @@ import { ControlService } from '../../../../../proto/gen/control.ts'
 import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/gen/backup.ts'
 import {
   ApiSettings,
+  DataPlace,
   PointGoal,
   PointResult,
   PointState,
@@ -137,6 +138,23 @@ for (const exits of [0, 1])
     assert.deepEqual(listRestoredReleases(scene, 4), [3, 3])
     assert.match(Notes.join(), /release 2 has not completed.*--data shop 1" goes further back/)
   })
+
+test('an undone migration is not named after the removal of its database service', async () => {
+  const changes = { migrate: { volume: '' } }
+  const scene = await startShop(changes)
+  await scene.deploy(version(2, changes))
+  await scene.deploy(WITH_DATA)
+  const database = DataPlace.create({ kind: 'postgres' })
+  await scene.write((view) => view.update('volume', { ...volumeOf(scene, 'shop_db'), database }))
+  await scene.remove('shop_db')
+  await scene.run(30_000)
+  assert.doesNotMatch((await scene.plan(toRollback(3))).Warnings.join(), /stays in place/)
+})
+
+test('the question about a renamed volume says how to keep its files', async () => {
+  const scene = await startShop()
+  await assert.rejects(scene.begin(version(1, { db: { volume: 'shop_pg' } })), /shop_pg the key "name: shop_db"/)
+})
 
 test('after a restore behind a migration, the same file runs that migration once more', async () => {
   const scene = await startShop()
