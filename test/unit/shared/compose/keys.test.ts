@@ -31,8 +31,6 @@ const NEEDLESS = [
   // The project builds its image, has the content of its files, and uses no model and no cluster volume.
   ...['services.image', 'services.pull_policy', 'models', 'services.volumes.cluster'],
   ...['secrets.file', 'secrets.environment', 'configs.file', 'configs.environment'],
-  // Its Dockerfile names no further context.
-  'services.build.additional_contexts',
 ]
 
 const SAMPLES: Readonly<Partial<Record<ComposeShape['is'], readonly unknown[]>>> = {
