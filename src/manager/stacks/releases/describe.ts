@@ -10,7 +10,7 @@ import type { ReadView } from '../../store/index.ts'
 import { describeProgress } from './progress.ts'
 import { contentOf, listReleases } from './records.ts'
 import { PUBLIC_FIELD } from './specs.ts'
-import { listUrls } from './urls.ts'
+import { listUrls, noteUnservedRoutes } from './urls.ts'
 import { readRecord } from './variables/record.ts'
 
 // In the order of the stored numbers.
@@ -61,7 +61,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(lastLines && { LastLines: lastLines.split('\n') }),
     ...(lostImages.length > 0 && { LostImages: lostImages }),
     ...(URLs.length > 0 && { URLs }),
-    Notes: release.notes,
+    Notes: [...release.notes, ...(isLive ? noteUnservedRoutes(view, release.stack) : [])],
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {
       const Progress = describeProgress(view, release, step)

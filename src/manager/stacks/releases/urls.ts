@@ -1,7 +1,8 @@
 /** Finds the addresses at which visitors reach a stack. Pure. */
-import { hostsOf, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import { hostsOf, sourcesOfServices, wantsRoutes } from '../../../shared/http-routes/index.ts'
 import { httpServices } from '../../http-services.ts'
 import type { ReadView } from '../../store/index.ts'
+import { listServices } from './records.ts'
 
 /** "essaim http ls" shows the others. */
 const MAX_URLS = 10
@@ -27,6 +28,13 @@ export function listUrls(view: ReadView, stack: string): readonly string[] {
       : `http://${host}${formatPort(http.httpPort, 80)}`
     return origin + path
   })
+}
+
+/** Returns a note if the stack has routes, and the cluster does not serve them. */
+export function noteUnservedRoutes(view: ReadView, stack: string): readonly string[] {
+  if (view.cluster()?.http?.enabled === true) return []
+  const hasRoutes = listServices(view, stack).some(({ spec }) => wantsRoutes(spec?.annotations?.labels ?? {}))
+  return hasRoutes ? ['the HTTP ingress is off; to serve the routes, run "essaim http enable --email ADDRESS"'] : []
 }
 
 const formatPort = (port: number, usual: number): string => (port === usual ? '' : `:${port}`)

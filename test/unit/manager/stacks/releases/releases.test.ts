@@ -16,6 +16,17 @@ test('the migration runs before any service changes, and only services that take
   assert.equal(startsOf(scene, 'postgres:16').length, 1)
 })
 
+test('a release with a route says that the ingress is off, and has a URL once it is on', async () => {
+  const scene = await withShop()
+  const web = { host: 'shop.example.org' }
+  const unserved = await scene.deploy(shop('app:2', { web }))
+  assert.match(unserved.Notes.join(), /essaim http enable/)
+  await scene.enableHttp()
+  const served = await scene.deploy(shop('app:3', { web }))
+  assert.doesNotMatch(served.Notes.join(), /essaim http enable/)
+  assert.deepEqual(served.URLs, ['https://shop.example.org'])
+})
+
 test('an order in the file is respected', async () => {
   const web = { update: { order: UpdateOrder.STOP_FIRST } }
   const scene = await withShop({ web })
