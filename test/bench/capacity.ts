@@ -52,7 +52,10 @@ async function fill(managers: ManagerProcesses): Promise<void> {
   for (;;) {
     await sleep(1_000)
     const metrics = await managers.first.metrics()
-    if (metrics.raftCommitIndex !== committed) [committed, sinceMs] = [metrics.raftCommitIndex, performance.now()]
+    if (metrics.raftCommitIndex !== committed) {
+committed = metrics.raftCommitIndex
+sinceMs = performance.now()
+}
     if ((metrics.tasksByState['pending'] ?? 0) >= tasks && performance.now() - sinceMs >= QUIET_MS) return
   }
 }

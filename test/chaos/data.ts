@@ -80,8 +80,10 @@ export class DataLedger {
       const containers = new Set(this.#containers.keys().filter((id) => this.#containers.get(id) === this.owner))
       this.failovers.push({ containers, sinceMs: this.#ownedAtMs - MostLostSeconds * 1_000 })
     }
-    if (volume.Node !== this.owner || volume.Operation === null)
-      [this.owner, this.#ownedAtMs] = [volume.Node, askedAtMs]
+    if (volume.Node !== this.owner || volume.Operation === null) {
+this.owner = volume.Node
+this.#ownedAtMs = askedAtMs
+}
     for (const { ID, Name } of volumes) if (Name.includes('.lost-')) await manager.api('DELETE', `/swarm/volumes/${ID}`)
     return volume
   }

@@ -132,7 +132,10 @@ function followClockFile(file: string): void {
   let readAtMs = 0
   Date.now = () => {
     const nowMs = realNow()
-    if (nowMs - readAtMs > 200) [shiftMs, readAtMs] = [Number(fs.readFileSync(file, 'utf8')), nowMs]
+    if (nowMs - readAtMs > 200) {
+shiftMs = Number(fs.readFileSync(file, 'utf8'))
+readAtMs = nowMs
+}
     return nowMs + shiftMs
   }
 }

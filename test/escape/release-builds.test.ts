@@ -132,8 +132,8 @@ test("a deployer cannot build from an admin's files in its own stack, although t
     { Shipped: [{ Context, Subpath: '', Target: '/loot' }] },
   ]
   for (const theft of thefts) {
-    const { json } = await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec: Specs[0], ...theft }] })
-    assert.match((await shop.end(json as never)).Error ?? '', /has the uploaded files of this user/)
+    const reply = await mallory.ok('POST /stacks/shop/releases', { Services: [{ Spec: Specs[0], ...theft }] })
+    assert.match((await shop.end(reply.json as never)).Error ?? '', /has the uploaded files of this user/)
   }
   assert.deepEqual((await mallory.ok(`POST /stacks/shop/files/${Context}`, zstdCompressSync(''))).json, {
     Missing: [Context],

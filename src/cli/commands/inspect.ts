@@ -42,7 +42,7 @@ async function find(client: EngineClient, reference: string, size: boolean): Pro
   let manager: boolean | undefined
   for (const kind of KINDS.values()) {
     if (kind.swarm === true) {
-      manager ??= (await client.call('GET /info')).Swarm?.ControlAvailable === true
+      manager ??= (await client.call('GET /info')).Swarm.ControlAvailable
       if (!manager) continue
     }
     try {

@@ -68,7 +68,7 @@ export const isCancellation = ({ code }: ReleaseCause): boolean => CANCELLATIONS
 /** Returns true if the release has failed for lack of disk space, so that any other version would fail too. */
 export function blamesDisk(cause: ReleaseCause): boolean {
   if (cause.code === 'dependency-failed' && cause.reason) return blamesDisk(cause.reason)
-  return ('task' in cause ? cause.task.cause?.code : cause.code) === 'disk-full'
+  return ('task' in cause ? cause.task.cause.code : cause.code) === 'disk-full'
 }
 
 /** Returns the id of the task whose log explains the failure, or '' if there is none. */

@@ -60,7 +60,10 @@ function closingBrace(text: string, from: number): number {
   let last = -1
   for (let at = from; at < text.length && depth > 0; at += 1) {
     if (text[at] === '{') depth += 1
-    else if (text[at] === '}') [depth, last] = [depth - 1, at]
+    else if (text[at] === '}') {
+depth -= 1
+last = at
+}
   }
   return last
 }

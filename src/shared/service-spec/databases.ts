@@ -247,8 +247,10 @@ function splitCommands(text: string): readonly string[] {
 export function listCommands(text: string, launch: Pick<ContainerCommand, 'readScript'>, depth = 0): readonly string[] {
   return splitCommands(text.slice(0, MAX_TEXT_LENGTH)).flatMap((part) => {
     let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
-    for (let before = ''; before !== command;)
-      [before, command] = [command, command.replace(WRAPPER, '').replace(ENTRYPOINT, '')]
+    for (let before = ''; before !== command;) {
+before = command
+command = command.replace(WRAPPER, '').replace(ENTRYPOINT, '')
+}
     const [program = '', ...args] = command.split(' ')
     if (program === '' || program.startsWith('#') || INQUIRY.test(command)) return []
     const plain = command.replace(/^\S*\//, '')

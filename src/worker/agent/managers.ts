@@ -72,7 +72,10 @@ export class ManagerPicker {
       const other = this.#random.below(at + 1)
       const a = rest[at]
       const b = rest[other]
-      if (a !== undefined && b !== undefined) [rest[at], rest[other]] = [b, a]
+      if (a !== undefined && b !== undefined) {
+rest[at] = b
+rest[other] = a
+}
     }
     return rest
   }

@@ -69,7 +69,10 @@ class Machine {
 
   /** The new daemon has passed its check, and does not run from now on. */
   relapse(): void {
-    if (this.state === 'kept') [this.isBroken, this.#triedMs] = [true, 0]
+    if (this.state === 'kept') {
+this.isBroken = true
+this.#triedMs = 0
+}
   }
 
   /** Does what the script `SWITCH` does. */
@@ -78,12 +81,23 @@ class Machine {
     this.#triedMs += TICK_MS
     if (this.awayFor > 0) this.awayFor -= 1
     else if (this.state === 'preparing') this.state = 'prepared'
-    else if (this.state === 'ordered') [this.state, this.#triedMs] = ['installing', 0]
-    else if (this.state === 'installing')
-      [this.state, this.version, this.awayFor, this.uptimeMs] = ['waiting', 'new', 1, 0]
+    else if (this.state === 'ordered') {
+this.state = 'installing'
+this.#triedMs = 0
+}
+    else if (this.state === 'installing') {
+this.state = 'waiting'
+this.version = 'new'
+this.awayFor = 1
+this.uptimeMs = 0
+}
     else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS)
       this.state = 'undoing'
-    else if (this.state === 'undoing') [this.state, this.version, this.awayFor] = ['undone', 'old', 1]
+    else if (this.state === 'undoing') {
+this.state = 'undone'
+this.version = 'old'
+this.awayFor = 1
+}
   }
 }
 

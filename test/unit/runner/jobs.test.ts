@@ -85,7 +85,8 @@ test('a command passes only with status 0', async () => {
 })
 
 test('a process that hangs is stopped together with its children', async () => {
-  const options = { env: {}, limitMs: 100, signal, onLine: assert.fail, onErrorLine: assert.fail }
+  const refuse = (line: string): void => assert.fail(line)
+  const options = { env: {}, limitMs: 100, signal, onLine: refuse, onErrorLine: refuse }
   const ending = await runProcess(['sh', '-c', 'sleep 1000 & wait'], options)
   assert.deepEqual(ending, { kind: 'failed', why: 'it did not end within 0.1 s' })
 })

@@ -60,7 +60,7 @@ test('a file that has only run out of time is repeated once, and is named as uns
 })
 
 test('wrong results, attacks, chaos and many time-outs are not repeated', async () => {
-  const many = Object.fromEntries([...'abcde'].map((file) => [file, [LATE, OK]]))
+  const many = Object.fromEntries(['a', 'b', 'c', 'd', 'e'].map((file) => [file, [LATE, OK]]))
   for (const attempts of [{ a: [WRONG, OK] }, { 'test/escape/a': [LATE, OK] }, { 'test/chaos/a': [LATE, OK] }, many])
     assert.equal((await run(attempts)).verdict, 'failed', Object.keys(attempts).join())
 })

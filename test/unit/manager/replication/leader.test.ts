@@ -21,7 +21,7 @@ async function lead(t: TestContext, fields: DeepPartial<Volume>, others: readonl
   const setNode = (id: string, state: NodeState): Promise<unknown> =>
     store.update((view) => {
       const description = { hostname: id, engine: { plugins: [{ type: 'Volume', name: 'replicated' }] } }
-      return view.update('node', Node.fromPartial({ ...view.get('node', id), description, status: { state } }))
+      view.update('node', Node.fromPartial({ ...view.get('node', id), description, status: { state } }))
     })
   for (const id of ['a', 'b']) await setNode(id, NodeState.READY)
   const status: Partial<RaftStatus> = { role: 'leader', term: 1, members: [] }
