@@ -53,9 +53,9 @@ async function fill(managers: ManagerProcesses): Promise<void> {
     await sleep(1_000)
     const metrics = await managers.first.metrics()
     if (metrics.raftCommitIndex !== committed) {
-committed = metrics.raftCommitIndex
-sinceMs = performance.now()
-}
+      committed = metrics.raftCommitIndex
+      sinceMs = performance.now()
+    }
     if ((metrics.tasksByState['pending'] ?? 0) >= tasks && performance.now() - sinceMs >= QUIET_MS) return
   }
 }

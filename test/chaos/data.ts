@@ -81,9 +81,9 @@ export class DataLedger {
       this.failovers.push({ containers, sinceMs: this.#ownedAtMs - MostLostSeconds * 1_000 })
     }
     if (volume.Node !== this.owner || volume.Operation === null) {
-this.owner = volume.Node
-this.#ownedAtMs = askedAtMs
-}
+      this.owner = volume.Node
+      this.#ownedAtMs = askedAtMs
+    }
     for (const { ID, Name } of volumes) if (Name.includes('.lost-')) await manager.api('DELETE', `/swarm/volumes/${ID}`)
     return volume
   }

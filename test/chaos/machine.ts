@@ -133,9 +133,9 @@ function followClockFile(file: string): void {
   Date.now = () => {
     const nowMs = realNow()
     if (nowMs - readAtMs > 200) {
-shiftMs = Number(fs.readFileSync(file, 'utf8'))
-readAtMs = nowMs
-}
+      shiftMs = Number(fs.readFileSync(file, 'utf8'))
+      readAtMs = nowMs
+    }
     return nowMs + shiftMs
   }
 }

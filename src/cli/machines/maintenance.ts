@@ -128,9 +128,9 @@ async function follow(
     if (next && next.ID !== first.ID)
       throw conflict('maintenance-replaced', 'it has ended, and another one has begun: see "essaim status"')
     if (next) {
-status = next
-answeredMs = cli.now()
-}
+      status = next
+      answeredMs = cli.now()
+    }
     show(cli.now() > answeredMs + SILENCE_NOTICE_MS ? 'Waiting for a manager to answer.' : status.Message)
   }
   // An undoing also ends if a node has lost its old package. That adds to the error.

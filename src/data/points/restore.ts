@@ -36,13 +36,13 @@ async function transfer(
   const returns = kind === PointKind.REMOVED && data.name === staged.name
   if (returns) await kept.markRevival(data, staged)
   if (data.driver === staged.driver.name && isSnapshot) {
-await snapshots.take(data, staged.path, 'writable')
-return
-}
+    await snapshots.take(data, staged.path, 'writable')
+    return
+  }
   if (data.driver === staged.driver.name && returns) {
-await kept.link(data, staged, signal)
-return
-}
+    await kept.link(data, staged, signal)
+    return
+  }
   const bytes = (await usedSpace(data.path, signal)) - (await usedSpace(staged.path, signal))
   await space.makeRoom(placeOf(staged.driver.name), bytes)
   await makeRoom(staged.path, bytes)

@@ -1,6 +1,7 @@
 /** Describes the start and the end of a release. Pure. */
 import { ReleaseOrigin, ReleaseState, StepKind, StepState, type Release } from '../../../proto/gen/objects.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
+import { findReleaseCause, formatPublicCause } from '../../shared/causes/releases.ts'
 import type { Change } from '../store/index.ts'
 
 export function describeRelease({ type, object, previous }: Change<'release'>): readonly HistoryEvent[] {
@@ -16,7 +17,7 @@ export function describeRelease({ type, object, previous }: Change<'release'>): 
 }
 
 function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 'Text'> {
-  const { state, origin, rollbackTo, commit, error, cancelled, steps } = release
+  const { state, origin, rollbackTo, commit, cancelled, steps } = release
   if (state === ReleaseState.RUNNING) {
     if (origin === ReleaseOrigin.ROLLBACK)
       return { Kind: 'rollback', Level: 'warning', Text: `has started, as a rollback to release ${rollbackTo}` }
@@ -30,11 +31,17 @@ function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 
     return {
       Kind: 'update',
       Level: cancelled ? 'warning' : 'error',
-      Text: `${cancelled ? 'stops' : 'has failed'}: ${error}`,
+      Text: `${cancelled ? 'stops' : 'has failed'}: ${formatFailure(release)}`,
     }
   const reverts = steps.filter(({ kind }) => kind === StepKind.REVERT)
   const count = reverts.filter((step) => step.state === StepState.DONE).length
   const result =
     count === 0 ? 'has ended' : `has ended, and ${count === 1 ? 'one service has' : `${count} services have`} gone back`
   return { Kind: 'rollback', Level: 'warning', Text: [result, ...release.notes].join('; ') }
+}
+
+/** Viewers read the history, and the release's own error may quote a spec. */
+function formatFailure(release: Release): string {
+  const cause = findReleaseCause(release)
+  return cause ? formatPublicCause(cause) : release.error
 }

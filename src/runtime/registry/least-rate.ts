@@ -28,9 +28,9 @@ function watched(
   let waitedS = 0
   const tick = (controller: Dispatcher.DispatchController): void => {
     if (bytes >= LEAST_BYTES) {
-bytes = 0
-waitedS = 0
-}
+      bytes = 0
+      waitedS = 0
+    }
     // Do not count the time while our own reader has paused the answer: the server cannot send then.
     else if (!controller.paused) waitedS += 1
     if (waitedS < PERIOD_S) return

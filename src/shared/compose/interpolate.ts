@@ -61,9 +61,9 @@ function closingBrace(text: string, from: number): number {
   for (let at = from; at < text.length && depth > 0; at += 1) {
     if (text[at] === '{') depth += 1
     else if (text[at] === '}') {
-depth -= 1
-last = at
-}
+      depth -= 1
+      last = at
+    }
   }
   return last
 }

@@ -248,9 +248,9 @@ export function listCommands(text: string, launch: Pick<ContainerCommand, 'readS
   return splitCommands(text.slice(0, MAX_TEXT_LENGTH)).flatMap((part) => {
     let command = part.trim().replaceAll(/\s+/g, ' ').slice(0, MAX_COMMAND_LENGTH)
     for (let before = ''; before !== command;) {
-before = command
-command = command.replace(WRAPPER, '').replace(ENTRYPOINT, '')
-}
+      before = command
+      command = command.replace(WRAPPER, '').replace(ENTRYPOINT, '')
+    }
     const [program = '', ...args] = command.split(' ')
     if (program === '' || program.startsWith('#') || INQUIRY.test(command)) return []
     const plain = command.replace(/^\S*\//, '')

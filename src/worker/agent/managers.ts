@@ -73,9 +73,9 @@ export class ManagerPicker {
       const a = rest[at]
       const b = rest[other]
       if (a !== undefined && b !== undefined) {
-rest[at] = b
-rest[other] = a
-}
+        rest[at] = b
+        rest[other] = a
+      }
     }
     return rest
   }

@@ -70,9 +70,9 @@ class Machine {
   /** The new daemon has passed its check, and does not run from now on. */
   relapse(): void {
     if (this.state === 'kept') {
-this.isBroken = true
-this.#triedMs = 0
-}
+      this.isBroken = true
+      this.#triedMs = 0
+    }
   }
 
   /** Does what the script `SWITCH` does. */
@@ -82,22 +82,20 @@ this.#triedMs = 0
     if (this.awayFor > 0) this.awayFor -= 1
     else if (this.state === 'preparing') this.state = 'prepared'
     else if (this.state === 'ordered') {
-this.state = 'installing'
-this.#triedMs = 0
-}
-    else if (this.state === 'installing') {
-this.state = 'waiting'
-this.version = 'new'
-this.awayFor = 1
-this.uptimeMs = 0
-}
-    else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS)
+      this.state = 'installing'
+      this.#triedMs = 0
+    } else if (this.state === 'installing') {
+      this.state = 'waiting'
+      this.version = 'new'
+      this.awayFor = 1
+      this.uptimeMs = 0
+    } else if ((this.state === 'waiting' || (this.state === 'kept' && this.isBroken)) && this.#triedMs > TIMEOUT_MS)
       this.state = 'undoing'
     else if (this.state === 'undoing') {
-this.state = 'undone'
-this.version = 'old'
-this.awayFor = 1
-}
+      this.state = 'undone'
+      this.version = 'old'
+      this.awayFor = 1
+    }
   }
 }
 
