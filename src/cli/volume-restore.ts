@@ -41,12 +41,13 @@ export async function restoreVolumes(
     cli.stderr.write('Nothing was changed.\n')
     return 1
   }
-  const request = { body, signal: cli.signal }
+  const { signal } = cli
+  const { OnlyBackups, ...ofBackups } = body
   // Scripts also work with managers of the previous release, which have only the first route.
   const restoring: Promise<readonly RestoredVolume[]> =
-    chosen.OnlyBackups === true && !asks
-      ? cli.client().call('POST /backups/restore', request)
-      : cli.client().call('POST /volume-history/restore', request)
+    OnlyBackups === true && !asks
+      ? cli.client().call('POST /backups/restore', { body: ofBackups, signal })
+      : cli.client().call('POST /volume-history/restore', { body, signal })
   report(cli, await withProgress(cli, restoring), body)
   return 0
 }

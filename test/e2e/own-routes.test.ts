@@ -127,7 +127,8 @@ testRoutes('releases', async () => {
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
   await client.call('POST /runs/{id}/start', { params: { id: ID } })
   const ContainerSpec = { Image: 'base:1', Command: ['sleep', '1000'], StopGracePeriod: 1 }
-  const job = { Name: 'slow_job', TaskTemplate: { ContainerSpec }, Mode: { ReplicatedJob: {} } }
+  const Labels = { 'com.docker.stack.namespace': 'slow' }
+  const job = { Name: 'slow_job', Labels, TaskTemplate: { ContainerSpec }, Mode: { ReplicatedJob: {} } }
   await client.call('POST /stacks/{name}/releases', { params: { name: 'slow' }, body: { Services: [{ Spec: job }] } })
   await client.call('POST /stacks/{name}/releases/{number}/cancel', { params: { name: 'slow', number: 1 } })
 })
@@ -199,6 +200,7 @@ testRoutes('monitoring', async () => {
 testRoutes('machines', async () => {
   await client.call('GET /nodes/{id}/forecast', { params: { id: 'm1' }, query: { event: 'drain' } })
   await client.call('POST /swarm/probe', { body: { Address: manager.address, Ports: ['2377/tcp', '1/tcp'] } })
+  await client.call('POST /system/probe')
   await client.call('POST /images/check')
   await (await client.download('GET /migration/programs')).toArray()
 })
