@@ -1,7 +1,7 @@
 # Stands for the image of deploy/examples/floating-address.
 long=true
 tags=(keepalived:2)
-packages=(keepalived wget)
+packages=(keepalived libperl5.36 wget)
 config='"Env": ['$PATH_VARIABLE']'
 
 prepare() { :; }
