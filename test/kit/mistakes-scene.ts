@@ -220,14 +220,14 @@ export class MistakesScene implements AsyncDisposable {
 
   /** Returns what the shop has acknowledged, and lacks in its first complete answer: `row 7`, `file 9`. */
   async listMissing(): Promise<readonly string[]> {
+    // The answer may lack what is written while it is on its way.
+    const expected = [...this.#acknowledged]
     const read = async () => {
       const lines = (await this.#call('read')).split('\n')
       return lines.includes('end') && new Set(lines)
     }
     const served = await eventually('the shop to answer', read, PATIENCE_MS)
-    return this.#acknowledged
-      .flatMap((number) => [`row ${number}`, `file ${number}`])
-      .filter((line) => !served.has(line))
+    return expected.flatMap((number) => [`row ${number}`, `file ${number}`]).filter((line) => !served.has(line))
   }
 
   /** Checks that the shop serves all that it has acknowledged, and takes more. */
