@@ -34,6 +34,9 @@ test('when its disk fills, the log archive takes no new file and deletes those t
     )
     return !existsSync(path)
   }
+  assert.equal(await isKept('yields'), true)
+  await archive.shrink(1)
+  assert.deepEqual(readdirSync(folder), [], 'other work has asked for room')
   assert.equal(await isKept('first'), true)
   writeFileSync(join(disk, 'data'), Buffer.alloc(9 * 2 ** 20))
   assert.equal(await isKept('second'), false)
