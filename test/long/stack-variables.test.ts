@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
-import { GitScene, siteFiles } from '../kit/git.ts'
+import { GitScene, siteCompose, siteFiles } from '../kit/git.ts'
 
 let scene: GitScene
 
@@ -50,6 +50,19 @@ test('an old checkout and another project ask, and a shallow clone and an amende
   for (const folder of ['shallow', 'mine']) assert.deepEqual(await listQuestions(folder), [])
   scene.users.write('blog/compose.yaml', 'services: { web: { image: "base:1" } }')
   assert.deepEqual(await listQuestions('blog'), ['other-project', 'lost-domain:shop.example.org'])
+})
+
+test('the questions about the file and those of the plan come together', async () => {
+  scene.users.write('old/compose.yaml', siteCompose('new.example.org', `    platform: linux/${process.arch === 'x64' ? 'amd64' : 'arm64'}\n${SETTINGS}`))
+  const output = await run(`cd old; ${atTerminal('n', 'essaim stack deploy shop')} || true`)
+  assert.equal(output.match(/y\/N/g)?.length, 1, output)
+  assert.match(output, /add --confirm web.platform --confirm missing-commit --confirm lost-domain:shop.example.org/)
+})
+
+test('a Traefik that the project builds is named with its settings', async () => {
+  const build = { context: '.', dockerfile_inline: 'FROM docker.io/traefik:3\nCOPY ./traefik.yml /etc/traefik' }
+  scene.users.write('blog/compose.yaml', JSON.stringify({ services: { proxy: { build } } }))
+  assert.match(await run('cd blog; touch traefik.yml; essaim stack diff blog'), /http import .\/traefik.yml".*remove the service proxy/)
 })
 
 test('a variable is applied without a checkout, and a rollback keeps it', async () => {
@@ -111,4 +124,17 @@ test('a commit whose image is not there yet is deployed later by itself', async 
   assert.equal((await scene.push(STACK, toFiles('base:2'))).State, 'refused')
   await run('docker tag base:1 base:2')
   await scene.until(STACK, 'main', ({ State }) => State === 'complete')
+})
+
+test('a build that has failed is tried once more', async () => {
+  const app = { build: { dockerfile_inline: 'FROM base:3' }, scale: 0 }
+  assert.equal((await scene.push(STACK, { 'compose.yaml': JSON.stringify({ services: { app } }) })).State, 'failed')
+  await run('docker tag base:1 base:3')
+  await scene.until(STACK, 'main', ({ State }) => State === 'complete')
+})
+
+test("two folders with the same words become two volumes of a preview", async () => {
+  const files = { 'compose.yaml': 'services: { app: { image: "base:1", scale: 0, volumes: ["/a-b:/x", "/a/b:/y"] } }' }
+  const { Stack } = await scene.push(STACK, files, 'preview/folders')
+  assert.match(await run(`docker service inspect ${Stack}_app`), /_host-a-b"[^]*_host-a-b_2"/)
 })

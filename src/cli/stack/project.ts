@@ -1,8 +1,7 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
-import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
+import type { ReleaseQuestion, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { formatFileKeys } from '../../shared/api-types/stack-variables.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
@@ -24,6 +23,8 @@ export interface LocalProject {
   readonly upload: () => Promise<void>
   /** The values of local files that the user wants to store. The request counts on them. */
   readonly newVariables: Variables
+  /** About keys of the file. The request counts on a yes to each. */
+  readonly questions: readonly ReleaseQuestion[]
 }
 
 /** A long upload prints a line at this interval. */
@@ -66,7 +67,9 @@ export async function readProject(
     ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
     : loaded
   const convert = (answers: readonly string[]): ProjectRelease => toRelease(file, { ...input, confirmed: answers })
-  const { request, uploads, checks } = await withConsent(cli, convert, given, asks)
+  const { request, uploads, checks, warnings: fileWarnings, questions } = asks ? assumeConsent(convert, given) : convert(given)
+  cli.stderr.write(toLines(fileWarnings))
+  if (!asks) cli.stderr.write(toLines(questions.map(({ ID, Text }) => `${Text}: add --confirm ${ID}`)))
   const files = new ProjectFiles()
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
@@ -82,6 +85,7 @@ export async function readProject(
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
     newVariables,
+    questions: asks ? questions : [],
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
 }
@@ -109,30 +113,13 @@ async function warnOfVariables(cli: Cli, source: string, stack: string, own: obj
   cli.stderr.write(toLines([`${stack} does not get these variables of ${source}: ${missing.join(', ')}; ${advice}`]))
 }
 
-/**
- * Prints the file's warnings and questions. After a no, the running services keep what a question is about.
- *
- * @throws failed-precondition `unconfirmed` if nobody can answer
- */
-async function withConsent(
-  cli: Cli,
-  convert: (answers: readonly string[]) => ProjectRelease,
-  given: readonly string[],
-  asks: boolean,
-): Promise<ProjectRelease> {
+/** Converts the project as after a yes. Its questions are then asked together with those of the plan. */
+function assumeConsent(convert: (answers: readonly string[]) => ProjectRelease, given: readonly string[]): ProjectRelease {
   const first = convert(given)
-  cli.stderr.write(toLines(first.warnings))
-  const answers = [...given]
-  for (const { ID, Text } of first.questions) {
-    const isAsked = asks && cli.stdin.isTTY
-    cli.stderr.write(toLines([isAsked ? Text : `${Text}: add --confirm ${ID}`]))
-    if (isAsked && (await confirmed(cli, 'Make this change?'))) answers.push(ID)
-  }
-  if (asks && !cli.stdin.isTTY && first.questions.length > 0) {
-    const flags = [...new Set(first.questions.map(({ ID }) => `--confirm ${ID}`))].join(' ')
-    throw failedPrecondition('unconfirmed', `Nothing was changed. Add ${flags}, or remove these settings from the file`)
-  }
-  return answers.length === given.length ? first : convert(answers)
+  if (first.questions.length === 0) return first
+  // One change can lead to another, as `label_file` to routes. No id is asked twice, so this ends.
+  const agreed = assumeConsent(convert, [...given, ...first.questions.map(({ ID }) => ID)])
+  return { ...agreed, questions: [...first.questions, ...agreed.questions] }
 }
 
 function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest {

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { restoresData } from '../../shared/api-types/release-texts.ts'
 import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
-import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import type { ApplyRequest, ReleaseQuestion, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
@@ -229,6 +229,8 @@ interface Submission {
   readonly request: Request
   /** Sends the files that the builds need. It runs only when the plan is accepted. */
   readonly upload?: () => Promise<void>
+  /** Those of the client, besides those of the plan. */
+  readonly questions?: readonly ReleaseQuestion[]
   /** They are stored when the release has started. */
   readonly newVariables?: Readonly<Record<string, string>>
 }
@@ -236,14 +238,16 @@ interface Submission {
 /** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
 export async function release(
   cli: Cli,
-  { stack, request, upload, newVariables = {} }: Submission,
+  { stack, request, upload, questions = [], newVariables = {} }: Submission,
   options: OptionValues,
 ): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
   const Confirmed = readConsents(options)
   const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed })
-  const answers = await answerQuestions(cli, plan, Confirmed)
+  const Questions = [...questions, ...plan.Questions]
+  addToResult(cli, { Plan: { ...plan, Questions } })
+  const answers = await answerQuestions(cli, Questions, Confirmed)
   const consent = options['data'] === true ? await confirmOlderData(cli, plan, options) : {}
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...answers, ...consent })
@@ -281,13 +285,13 @@ async function submit(cli: Cli, stack: string, body: Request): Promise<Release> 
 /** @throws failed-precondition `unconfirmed` unless the user says yes to every question */
 async function answerQuestions(
   cli: Cli,
-  { Questions }: ReleasePlan,
+  questions: readonly ReleaseQuestion[],
   given: readonly string[],
 ): Promise<ReleaseOptions> {
-  const open = Questions.filter(({ ID }) => !given.includes(ID))
+  const open = questions.filter(({ ID }) => !given.includes(ID))
   cli.stderr.write(toLines(open.map(({ Text }) => Text)))
   if (open.length === 0 || (cli.stdin.isTTY && (await confirmed(cli, 'Continue?'))))
     return { Confirmed: [...given, ...open.map(({ ID }) => ID)] }
-  const flags = open.map(({ ID }) => `--confirm ${ID}`).join(' ')
+  const flags = [...new Set(open.map(({ ID }) => `--confirm ${ID}`))].join(' ')
   throw failedPrecondition('unconfirmed', `Nothing was changed. If this is what you want, add ${flags}`)
 }

@@ -79,6 +79,10 @@ type Found = Pick<GitResult, 'result' | 'hostKey'>
 
 const toReported = ({ commit, outcome }: GitBranch): string => `${commit} ${outcome}`
 
+/** Another attempt at a commit must not undo a rollback or a change by hand that has come after the first. */
+const isOvertaken = ({ head, commit, handledAtMs }: GitBranch, releases: readonly Release[]): boolean =>
+  head === commit && releases.some(({ Origin, CreatedAt }) => Origin !== 'variables' && Date.parse(CreatedAt) > handledAtMs)
+
 class Follower {
   readonly #parts: Shared
   readonly #loop: ReconcileLoop
@@ -140,7 +144,9 @@ class Follower {
     // They come before the next poll, so that a webhook that never pauses cannot keep them waiting.
     for (const branch of branches.filter(({ name }) => !this.#postponed.has(name))) {
       if (!this.#isDue(branch)) continue
-      if (await this.#isBusy(branch, signal)) this.#isWaiting = true
+      const releases = await this.#listReleases(branch, signal)
+      if (isOvertaken(branch, releases)) continue
+      if (releases.some((each) => isInProgress(each) && each.Origin !== 'services')) this.#isWaiting = true
       else return this.#deploy(source, branch, signal)
     }
     if (source.pollRequests !== this.#pollRequests || this.#parts.clock.monotonicMs() >= this.#nextPollMs)
@@ -161,9 +167,9 @@ class Follower {
     this.#attempts.set(name, { atMs: this.#parts.clock.monotonicMs(), pauseMs })
   }
 
-  async #isBusy({ stack }: GitBranch, signal: AbortSignal): Promise<boolean> {
+  async #listReleases({ stack }: GitBranch, signal: AbortSignal): Promise<readonly Release[]> {
     const { json } = await this.#parts.control.listReleases({ stack, number: 0, user: '' }, signal)
-    return (JSON.parse(json) as readonly Release[]).some((each) => isInProgress(each) && each.Origin !== 'services')
+    return JSON.parse(json) as readonly Release[]
   }
 
   async #poll(source: GitSource, signal: AbortSignal): Promise<void> {

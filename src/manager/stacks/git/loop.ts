@@ -3,7 +3,7 @@ import { ReleaseState, type GitBranch, type GitSource, type Release } from '../.
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { isAutomationPaused } from '../../service-state.ts'
-import { isInProgress, listServices, releaseId } from '../releases/records.ts'
+import { isInProgress, listReleases, listServices, releaseId } from '../releases/records.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { findReleaseCause } from '../../../shared/causes/releases.ts'
@@ -91,7 +91,17 @@ function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
   if (release && needsSecondAttempt(view, release)) return { ...branch, outcome: 'failed', commit: '', digest: '' }
   // Without a digest, the next commit is tried even if it has the same files.
-  return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '' }
+  return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '', isRetried: (release && mayPass(view, release)) || undefined }
+}
+
+/** Each attempt takes the place of an older release in the history. */
+const BUILD_ATTEMPTS = 2
+
+/** A failed download in `RUN` looks like any other error. No service has changed yet, so another attempt is safe. */
+function mayPass(view: ReadView, release: Release): boolean {
+  const code = release.causeJson === undefined ? undefined : findReleaseCause(release)?.code
+  const attempts = listReleases(view, release.stack).filter(({ commit }) => commit === release.commit)
+  return (code === 'build-failed' || code === 'images-failed') && attempts.length < BUILD_ATTEMPTS
 }
 
 const needsPlace = (branch: GitBranch): boolean => isWaiting(branch) && branch.pushed
