@@ -53,7 +53,10 @@ test('an old checkout and another project ask, and a shallow clone and an amende
 })
 
 test('the questions about the file and those of the plan come together', async () => {
-  scene.users.write('old/compose.yaml', siteCompose('new.example.org', `    platform: linux/${process.arch === 'x64' ? 'amd64' : 'arm64'}\n${SETTINGS}`))
+  scene.users.write(
+    'old/compose.yaml',
+    siteCompose('new.example.org', `    platform: linux/${process.arch === 'x64' ? 'amd64' : 'arm64'}\n${SETTINGS}`),
+  )
   const output = await run(`cd old; ${atTerminal('n', 'essaim stack deploy shop')} || true`)
   assert.equal(output.match(/y\/N/g)?.length, 1, output)
   assert.match(output, /add --confirm web.platform --confirm missing-commit --confirm lost-domain:shop.example.org/)
@@ -62,7 +65,10 @@ test('the questions about the file and those of the plan come together', async (
 test('a Traefik that the project builds is named with its settings', async () => {
   const build = { context: '.', dockerfile_inline: 'FROM docker.io/traefik:3\nCOPY ./traefik.yml /etc/traefik' }
   scene.users.write('blog/compose.yaml', JSON.stringify({ services: { proxy: { build } } }))
-  assert.match(await run('cd blog; touch traefik.yml; essaim stack diff blog'), /http import .\/traefik.yml".*remove the service proxy/)
+  assert.match(
+    await run('cd blog; touch traefik.yml; essaim stack diff blog'),
+    /http import .\/traefik.yml".*remove the service proxy/,
+  )
 })
 
 test('a variable is applied without a checkout, and a rollback keeps it', async () => {
@@ -133,7 +139,7 @@ test('a build that has failed is tried once more', async () => {
   await scene.until(STACK, 'main', ({ State }) => State === 'complete')
 })
 
-test("two folders with the same words become two volumes of a preview", async () => {
+test('two folders with the same words become two volumes of a preview', async () => {
   const files = { 'compose.yaml': 'services: { app: { image: "base:1", scale: 0, volumes: ["/a-b:/x", "/a/b:/y"] } }' }
   const { Stack } = await scene.push(STACK, files, 'preview/folders')
   assert.match(await run(`docker service inspect ${Stack}_app`), /_host-a-b"[^]*_host-a-b_2"/)

@@ -67,7 +67,13 @@ export async function readProject(
     ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
     : loaded
   const convert = (answers: readonly string[]): ProjectRelease => toRelease(file, { ...input, confirmed: answers })
-  const { request, uploads, checks, warnings: fileWarnings, questions } = asks ? assumeConsent(convert, given) : convert(given)
+  const {
+    request,
+    uploads,
+    checks,
+    warnings: fileWarnings,
+    questions,
+  } = asks ? assumeConsent(convert, given) : convert(given)
   cli.stderr.write(toLines(fileWarnings))
   if (!asks) cli.stderr.write(toLines(questions.map(({ ID, Text }) => `${Text}: add --confirm ${ID}`)))
   const files = new ProjectFiles()
@@ -114,7 +120,10 @@ async function warnOfVariables(cli: Cli, source: string, stack: string, own: obj
 }
 
 /** Converts the project as after a yes. Its questions are then asked together with those of the plan. */
-function assumeConsent(convert: (answers: readonly string[]) => ProjectRelease, given: readonly string[]): ProjectRelease {
+function assumeConsent(
+  convert: (answers: readonly string[]) => ProjectRelease,
+  given: readonly string[],
+): ProjectRelease {
   const first = convert(given)
   if (first.questions.length === 0) return first
   // One change can lead to another, as `label_file` to routes. No id is asked twice, so this ends.

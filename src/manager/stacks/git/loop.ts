@@ -91,7 +91,13 @@ function withOutcome(view: ReadView, branch: GitBranch): GitBranch {
   if (release?.state === ReleaseState.COMPLETE) return { ...branch, outcome: 'complete' }
   if (release && needsSecondAttempt(view, release)) return { ...branch, outcome: 'failed', commit: '', digest: '' }
   // Without a digest, the next commit is tried even if it has the same files.
-  return { ...branch, outcome: 'failed', error: release?.error ?? '', digest: '', isRetried: (release && mayPass(view, release)) || undefined }
+  return {
+    ...branch,
+    outcome: 'failed',
+    error: release?.error ?? '',
+    digest: '',
+    isRetried: (release && mayPass(view, release)) || undefined,
+  }
 }
 
 /** Each attempt takes the place of an older release in the history. */

@@ -8,7 +8,7 @@ import { hostsOf, parseRoutes } from '../../../shared/http-routes/index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases, listServices } from './records.ts'
 
-/** A project in a folder of another name is the same if more than this share of its marks are. */
+/** A project in a folder of another name is the same if at least this share of its marks are. */
 const SAME_PROJECT_SHARE = 2 / 3
 /** The same in a folder of the same name, such as `deploy`. There, a tiny project may change completely. */
 const SAME_FOLDER_SHARE = 1 / 4
@@ -48,7 +48,7 @@ function isOtherProject(running: ReleaseProject, project: ReleaseProject): boole
   const common = new Set(running.Marks).intersection(new Set(project.Marks))
   const count = Math.min(running.Marks.length, project.Marks.length)
   if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_FOLDER_SHARE
-  return common.size <= count * SAME_PROJECT_SHARE
+  return common.size < count * SAME_PROJECT_SHARE
 }
 
 /** One alternative of a router's rule. */

@@ -119,7 +119,12 @@ function runsOnlyBySchedule(service: ReleaseService): boolean {
   return ends && Object.keys(labelsOf(service)).some((key) => SCHEDULE_LABEL.test(key))
 }
 
-function toPreviewSpec(spec: Tree, { stack, sleepMs, memoryBytes }: Preview, hosts: PreviewHosts, folders: FolderVolumes): Tree {
+function toPreviewSpec(
+  spec: Tree,
+  { stack, sleepMs, memoryBytes }: Preview,
+  hosts: PreviewHosts,
+  folders: FolderVolumes,
+): Tree {
   const task = tree(spec['TaskTemplate'])
   const { Ports, ...EndpointSpec } = tree(spec['EndpointSpec'])
   const container = tree(task['ContainerSpec'])
@@ -166,9 +171,15 @@ type FolderVolumes = ReadonlyMap<string, string>
 function nameFolders(stack: string, services: readonly ReleaseService[]): FolderVolumes {
   const specs = services.flatMap(({ Spec, PreStart = [] }) => [Spec, ...PreStart])
   const mounts = specs.flatMap((spec) => listed(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Mounts']).map(tree))
-  const sources = new Set(mounts.flatMap(({ Type, Source, ReadOnly }) => (Type === 'bind' && ReadOnly !== true ? String(Source) : [])))
+  const sources = new Set(
+    mounts.flatMap(({ Type, Source, ReadOnly }) => (Type === 'bind' && ReadOnly !== true ? String(Source) : [])),
+  )
   const groups = Map.groupBy(sources, (source) => `${stack}_host${source.replaceAll(/[^a-zA-Z\d]+/g, '-')}`)
-  return new Map([...groups].flatMap(([name, same]) => same.map((source, at) => [source, at === 0 ? name : `${name}_${at + 1}`] as const)))
+  return new Map(
+    [...groups].flatMap(([name, same]) =>
+      same.map((source, at) => [source, at === 0 ? name : `${name}_${at + 1}`] as const),
+    ),
+  )
 }
 
 /** A writable folder of the node becomes an empty volume. A read-only one is left out. */
