@@ -56,7 +56,8 @@ before(async () => {
   newPackage = new TestRelease(join(all.folder, 'new')).buildNext(0)
   symlinkSync(join(ROOT, 'bin/essaim'), join(all.folder, 'bin/essaim'))
   symlinkSync(join(buildPrevious(), 'bin/essaim'), join(all.folder, 'bin/old-essaim'))
-  await all.run(`old-essaim swarm init --ssh root@${ADDRESS} --package ${oldPackage}`)
+  await all.run(`essaim swarm init --ssh root@${ADDRESS} --package ${oldPackage}`)
+  await all.run('old-essaim context use $(essaim context show)')
 
   const { folder, archive } = await writeDemoRootfs()
   await all.run(`old-essaim import ${archive} base:1`).finally(() => rmSync(folder, { recursive: true }))
@@ -69,7 +70,7 @@ after(() => all[Symbol.asyncDispose]())
 test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and goes back with that deployment`, async () => {
   const oldVersion = await readVersion()
   await upgradeKeepingContainers(`--trial --package ${newPackage}`)
-  assert.equal(await readVersion(), NEXT_VERSION)
+  assert.equal((await readVersion()).split('+essaim.')[1], NEXT_VERSION)
   await deploy('essaim', 'trial')
 
   await upgradeKeepingContainers('--undo')
