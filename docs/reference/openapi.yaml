@@ -4912,6 +4912,11 @@ components:
             - remove
             - watch
             - revert
+          description: This list cannot grow, because earlier clients fail on a kind that they do not know.
+        DataAction:
+          description: For a `copy` that makes restore points, or is a part of the return to them.
+          type: string
+          enum:
             - point
             - stage
             - stop

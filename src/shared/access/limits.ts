@@ -117,7 +117,10 @@ export function judgeVolumeCount(deployer: Deployer, before: Service | undefined
   judgeVolumeLimit(deployer, field, added, sum(wanted))
 }
 
-/** @param wanted how many volumes the user's services need so far */
+/**
+ * @param wanted how many volumes the user's services need so far
+ * @throws permission-denied `not-granted`
+ */
 export function judgeVolumeLimit({ user, facts }: Deployer, field: string, added: number, wanted = 0): void {
   const stored = [...facts.list('volume')].filter(({ labels }) => mayDeploy(user, ownerOf(labels))).length
   const total = Math.max(stored, wanted) + added

@@ -1,7 +1,7 @@
 /** The words with which the `essaim` command and the dashboard describe a release. */
 import type { NewestRelease, Release, ReleaseStep } from './releases.ts'
 
-const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
+const STEPS: Readonly<Record<NonNullable<ReleaseStep['Kind' | 'DataAction']>, (name: string) => string>> = {
   build: (name) => `Build ${name}`,
   distribute: () => 'Bring the images to the nodes',
   copy: (name) => `Copy the data of ${name || 'the volumes'}`,
@@ -21,8 +21,8 @@ const isJob = (name: string, steps: readonly ReleaseStep[]): boolean =>
   steps.some(({ Kind, Name }) => Kind === 'job' && Name === name)
 
 /** A job only gets its earlier settings back. "Roll back" would promise that a migration is undone. */
-export const describeStep = ({ Kind, Name }: ReleaseStep, all: readonly ReleaseStep[]): string =>
-  Kind === 'revert' && isJob(Name, all) ? `Reset the settings of ${Name}` : STEPS[Kind](Name)
+export const describeStep = ({ Kind, DataAction, Name }: ReleaseStep, all: readonly ReleaseStep[]): string =>
+  Kind === 'revert' && isJob(Name, all) ? `Reset the settings of ${Name}` : STEPS[DataAction ?? Kind](Name)
 
 /** Returns the names of the services that a failed release has taken back. */
 export const listReverted = ({ Steps }: Release): readonly string[] =>

@@ -17,19 +17,19 @@ import { readRecord } from './variables/record.ts'
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
 const ORIGINS = ['deploy', 'rollback', 'services', 'variables'] as const
 const STEP_KINDS = [
-  'build',
-  'distribute',
-  'copy',
-  'job',
-  'update',
-  'remove',
-  'watch',
-  'revert',
-  'point',
-  'stage',
-  'stop',
-  'exchange',
-  'start',
+  { Kind: 'build' },
+  { Kind: 'distribute' },
+  { Kind: 'copy' },
+  { Kind: 'job' },
+  { Kind: 'update' },
+  { Kind: 'remove' },
+  { Kind: 'watch' },
+  { Kind: 'revert' },
+  { Kind: 'copy', DataAction: 'point' },
+  { Kind: 'copy', DataAction: 'stage' },
+  { Kind: 'copy', DataAction: 'stop' },
+  { Kind: 'copy', DataAction: 'exchange' },
+  { Kind: 'copy', DataAction: 'start' },
 ] as const
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
 
@@ -66,7 +66,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     Steps: release.steps.map((step) => {
       const Progress = describeProgress(view, release, step)
       return {
-        Kind: STEP_KINDS[step.kind],
+        ...STEP_KINDS[step.kind],
         Name: step.name,
         State: STEP_STATES[step.state],
         ...(Progress && { Progress }),
