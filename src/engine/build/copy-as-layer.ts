@@ -38,6 +38,7 @@ export function copyAsLayer(
   options: CopyInstructionOptions,
 ): Readable | undefined {
   if (first === undefined || others.length > 0 || first.source.names.length < MANY_ENTRIES) return undefined
+  if (first.source.isWhole) return undefined
   const names = new Set(first.source.names)
   // An excluded folder with included content would need its attributes from the image.
   if (!first.source.names.every((name) => !name.includes('/') || names.has(posix.dirname(name)))) return undefined

@@ -45,7 +45,7 @@ export async function planCopy(action: CopyAction, workingDir: string, parts: Ga
   const digest = digestOfSources(gathered.map(({ source }) => source))
   return {
     comment: [action.is, ...flags, digest, 'in', destination, ''].join(' '),
-    inputs: [action.is, flags, keepsOwners, gathered.map(({ unpacks }) => unpacks)],
+    inputs: [action.is, flags, keepsOwners, gathered.map(({ source, unpacks }) => [unpacks, source.isWhole])],
     async apply(tree) {
       const owner = await resolveOwner(tree, chown, reporter)
       const options = { instruction: action.is, owner, keepsOwners, mode, scratch: parts.scratch, signal }

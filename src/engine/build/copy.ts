@@ -2,13 +2,14 @@
  * Copies files into the tree of an image that is being built. The image may contain links to any path: none is followed
  * out of the tree.
  */
-import { closeSync, createReadStream, openSync } from 'node:fs'
+import { closeSync, createReadStream, fstatSync, openSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { hasCode, invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import type { ModeChange } from '../../shared/dockerfile/index.ts'
 import { decompress, extract, extractInto, TarParser } from '../../runtime/layers/index.ts'
 import {
+  copyAttributes,
   copyEntry,
   copyTree,
   OPEN_FOLDER,
@@ -66,6 +67,7 @@ export async function copyInto(
   await withFolders(source.folder, tree, isInto ? path : dirname(path), options, async (from, to) => {
     if (source.isFolder) await copyTree(from, to, { ...attributesOf(options), only: source.names })
     else await copyEntry(from, name, to, isInto ? source.name : basename(path), attributesOf(options))
+    if (source.isWhole && !isFolder && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), attributesOf(options))
   })
 }
 

@@ -32,6 +32,8 @@ export interface CopySource {
    */
   readonly names: readonly string[]
   readonly isFolder: boolean
+  /** Set for a repository. A new destination without a slash is a copy of the folder itself. */
+  readonly isWhole?: true
   /** For a file, its name in the instruction. */
   readonly name: string
   /** SHA-256 of names, modes and content, in hexadecimal. */

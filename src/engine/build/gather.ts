@@ -1,7 +1,7 @@
 /** Collects all sources of one COPY or ADD: files, web addresses, repositories and here-documents. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { mkdtemp, writeFile } from 'node:fs/promises'
+import { chmod, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CopyAction, HereDocument } from '../../shared/dockerfile/index.ts'
@@ -71,7 +71,9 @@ async function download(
   const folder = await mkdtemp(join(scratch, 'remote-'))
   if (isRepository(url)) {
     const wanted = { keepsGitFolder: action.keepsGitFolder, commit: checksum }
-    return await findSource(await cloneRepository(url, folder, signal, loopback, wanted), '/', options)
+    const checkout = await cloneRepository(url, folder, signal, loopback, wanted)
+    await chmod(checkout, 0o755)
+    return { ...(await findSource(checkout, '/', options)), isWhole: true }
   }
   const name = fileNameOf(url) ?? '__unnamed__'
   await saveTo(await parts.openUrl(url, signal, loopback), join(folder, name), signal)

@@ -17,8 +17,6 @@ import type { StageParts } from './parts.ts'
 export interface PreparedMounts extends Disposable {
   readonly mounts: readonly Mount[]
   readonly memoryFiles: readonly MemoryFile[]
-  /** Path of the first SSH agent in the container. */
-  readonly agentSocket: string | undefined
   /** Secrets as `NAME=value`. */
   readonly secretEnv: readonly string[]
 }
@@ -53,12 +51,10 @@ export async function prepareMounts(requests: readonly RunMount[], parts: StageP
       else if (requested.type !== 'secret')
         prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
     }
-    const agentSocket = requests.find((each) => each.type === 'ssh' && prepared.get(each) !== undefined)?.target
     return {
       mounts: requests.flatMap((each) => prepared.get(each) ?? []),
       memoryFiles,
       secretEnv,
-      agentSocket,
       [Symbol.dispose]: release,
     }
   } catch (error) {

@@ -55,7 +55,8 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
   if (command.length === 0) throw invalidArgument('no-command', 'RUN requires at least one argument')
   const container = containerFor(instruction, request)
   const hostname = request.arguments['BUILDKIT_SANDBOX_HOSTNAME'] || HOSTNAME
-  const mounts = readMounts(instruction, scope)
+  const written = readMounts(instruction, scope)
+  const mounts = written.map((mount) => withAbsoluteTarget(mount, scope.config))
   const values = scope.declared.map(formatVariable)
   const flags = network === '' ? [] : [`--network=${network}`]
   for (const [index, mount] of mounts.entries())
@@ -74,7 +75,7 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
         env: [
           ...values,
           ...parts.arguments.proxies().map(formatVariable),
-          ...listDefaults(scope, prepared.agentSocket),
+          ...listDefaults(scope, written.find(({ type }) => type === 'ssh')?.target),
         ],
         mounts: [...prepared.mounts, ...(script === undefined ? [] : [mountScript(script, parts.scratch)])],
         memoryFiles: prepared.memoryFiles,
@@ -91,13 +92,14 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
   }
 }
 
-function readMounts(instruction: RunInstruction, { config, expand }: RunScope): readonly RunMount[] {
+function readMounts(instruction: RunInstruction, { expand }: RunScope): readonly RunMount[] {
   const mounts: RunMount[] = []
-  for (const text of instruction.mounts) {
-    const mount = readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length)
-    mounts.push(mount.target === '' ? mount : { ...mount, target: resolvePath(config.WorkingDir ?? '/', mount.target) })
-  }
+  for (const text of instruction.mounts) mounts.push(readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length))
   return mounts
+}
+
+function withAbsoluteTarget(mount: RunMount, { WorkingDir }: ImageConfig): RunMount {
+  return mount.target === '' ? mount : { ...mount, target: resolvePath(WorkingDir ?? '/', mount.target) }
 }
 
 /** Returns the digest of a bind mount's files for the history, so that a step with other files is not reused. */
@@ -118,6 +120,8 @@ async function describeFiles({ type, from, source }: RunMount, parts: StageParts
 /** Sets `SSH_AUTH_SOCK`, and removes the engine's `HOSTNAME`, unless the Dockerfile sets them. */
 function listDefaults({ lookup }: RunScope, agentSocket: string | undefined): readonly string[] {
   const entries = lookup('HOSTNAME') === undefined ? ['HOSTNAME'] : []
+  // An empty HOME gives way to the user's folder.
+  if (lookup('HOME') === '') entries.push('HOME')
   if (agentSocket !== undefined && lookup('SSH_AUTH_SOCK') === undefined) entries.push(`SSH_AUTH_SOCK=${agentSocket}`)
   return entries
 }

@@ -317,7 +317,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       'root/key.pub': readFileSync(`${key}.pub`, 'utf8'),
       Dockerfile: `FROM box:1
         COPY root /
-        RUN --mount=type=ssh,id=other echo "other: [$SSH_AUTH_SOCK]"
+        RUN --mount=type=ssh,id=other echo "other: [$(ls $SSH_AUTH_SOCK)]"
         USER 7
         RUN --mount=type=ssh,required,uid=7 /usr/bin/ssh-add -T /key.pub && stat -c '%n %a %u' $SSH_AUTH_SOCK`,
     })

@@ -126,7 +126,7 @@ function writeDockerfile(choose: Choices, hasTarget: boolean): string {
   ].join('\n')
   // In a here-document, the escape and the ends of lines are content.
   if (text.includes('<<') || !choose.oneIn(4)) return text
-  return choose.one([`\uFEFF${text.replaceAll('\n', '\r\n')}`, `# escape=\`\n${text.replaceAll('\\\n', '`\n')}`])
+  return choose.one([`\uFEFF${text.replaceAll('\n', '\r\n')}`, `# escape=\`\n${text.replaceAll(/\\(?=[\n/])/g, '`')}`])
 }
 
 function change(choose: Choices, { files, flags }: BuildCase): BuildCase {
@@ -135,12 +135,12 @@ function change(choose: Choices, { files, flags }: BuildCase): BuildCase {
     undefined,
     undefined,
     { 'main/a.txt': { data: 'A' }, 'main/src/a.txt': { data: 'INNER' } },
-    { 'main/a.txt': { data: 'a', mode: 0o755 }, 'main/src/deep': { mode: 0o700 } },
+    { 'main/a.txt': { data: 'a', mode: 0o755 }, 'main/src/deep': { mode: 0o711 } },
     { 'main/.npmrc': { data: '' }, 'main/src/new.json': { data: '' }, 'main/zero.json': { data: '0' } },
-    { 'main/to-file': { link: 'b.txt' }, 'main/src/up': { link: '../b.txt' } },
+    { 'main/to-file': { link: 'b.txt' }, 'main/src/up': { link: './a.txt' } },
     { 'main/.dockerignore': { data: choose.one(IGNORED) } },
     { 'more/home/app/own': { data: 'MORE' } },
-    { 'main/Dockerfile': { data: dockerfile.replace(/^(?:ENV|USER|WORKDIR|ARG [AB]).*[^\\`\r\n]\r?\n/m, '') } },
+    { 'main/Dockerfile': { data: dockerfile.replace(/^(?:ENV|USER|WORKDIR|ARG [AB]\b).*[^\\`\r\n]\r?\n/m, '') } },
     { 'main/Dockerfile': { data: dockerfile.replace(/ --ch(?:own|mod)=\S+/, '') } },
   ])
   if (changes !== undefined) return { files: { ...files, ...changes }, flags }
@@ -154,6 +154,11 @@ export function generateCases(seed: number): readonly BuildCase[] {
   const files: Record<string, ProjectEntry> = {
     ...FILES,
     'main/Dockerfile': { data: writeDockerfile(choose, hasTarget) },
+  }
+  // BuildKit refuses a folder that a pattern matches, if a link in it leads to a file that was not sent.
+  if (/[ "](?:s\?c|src\/\*|\*)[ "]/.test(String(files['main/Dockerfile']?.data))) {
+    files['main/src/up'] = { link: 'a.txt' }
+    files['main/src/deep/nowhere'] = { link: '../a.txt' }
   }
   if (choose.oneIn(2)) files['main/.dockerignore'] = { data: choose.some(IGNORED, 3).join('\n') }
   if (choose.oneIn(8)) files['main/Dockerfile.dockerignore'] = { data: choose.one(IGNORED) }

@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
 import { Parser, type ReadEntry } from 'tar'
+import type { Daemon } from '../daemon-under-test.ts'
 
 /** Keys are the paths of files, and the fields of the config. */
 export type ImageFacts = Readonly<Record<string, string>>
@@ -60,19 +61,26 @@ function normalise(_key: string, value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-/** @param saved the output of `docker save` */
-export async function describeImage(saved: Buffer): Promise<ImageFacts> {
-  const archive = await readArchive(saved)
-  const readJson = <T>(name: string): T => JSON.parse(contentOf(archive, name).toString()) as T
-  const [{ Config, Layers }] = readJson<[{ Config: string; Layers: string[] | null }]>('manifest.json')
-  const facts = new Map<string, string>()
-  for (const layer of Layers ?? []) applyLayer(facts, await readArchive(contentOf(archive, layer)))
-  const {
-    config,
-    author = '',
-    architecture,
-  } = readJson<{ config: object; author?: string; architecture: string }>(Config)
-  for (const [field, value] of Object.entries({ ...config, author, architecture })) {
+interface Inspected {
+  readonly Config: object
+  readonly Author?: string
+  readonly Architecture: string
+  readonly RootFS: { readonly Layers?: readonly string[] | null }
+}
+
+async function readFiles(engine: Daemon, id: string): Promise<Map<string, string>> {
+  const archive = await readArchive((await engine.call('GET', `/images/${id}/get`)).body)
+  const [{ Layers }] = JSON.parse(contentOf(archive, 'manifest.json').toString()) as [{ Layers: string[] }]
+  const files = new Map<string, string>()
+  for (const layer of Layers) applyLayer(files, await readArchive(contentOf(archive, layer)))
+  return files
+}
+
+export async function describeImage(engine: Daemon, id: string): Promise<ImageFacts> {
+  const { Config, Author = '', Architecture, RootFS } = (await engine.call('GET', `/images/${id}/json`)).json<Inspected>()
+  // dockerd cannot save an image without layers.
+  const facts = RootFS.Layers?.length ? await readFiles(engine, id) : new Map<string, string>()
+  for (const [field, value] of Object.entries({ ...Config, author: Author, architecture: Architecture })) {
     const text = JSON.stringify(value, normalise)
     if (field !== IGNORED_FIELD && !['null', '""', '[]', '{}', 'false'].includes(text)) facts.set(field, text)
   }

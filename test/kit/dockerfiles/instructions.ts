@@ -180,7 +180,7 @@ function writeMount(choose: Choices, { earlier, unique }: Place): readonly [stri
       'type=bind source=src type=bind,src=a.txt src=a.txt,rw source=to-folder,readwrite=true ro=1,src=${N:-src},id=x',
     ),
     `from=${choose.one([...earlier, 'plain:1', 'more'])},source=/home`,
-    ...words('type=cache type=cache,id=c,sharing=locked type=cache,id=c,uid=1000,gid=50,mode=0770 type=Cache,ro'),
+    ...words('type=cache type=cache,id=c,sharing=locked type=cache,id=c,uid=1000,gid=50,mode=0750 type=Cache,ro'),
     ...words(
       'type=tmpfs type=${N:-tmpfs},size=1m type=secret,id=token type=secret,source=token,uid=7,mode=0444 type=ssh',
     ),

@@ -58,8 +58,8 @@ const IMAGES = {
 const ONLY_BUILDKIT_REFUSES = [
   /cannot replace to directory/,
   /cannot copy to non-directory/,
-  // A folder that a pattern matches has a broken link.
-  /"\/missing": not found/,
+  // The owner is a name, and the image is still empty.
+  /invalid user index/,
   // The folder of a pattern without a match exists, but buildx has not sent it.
   /lstat \S+\/(?:etc|src): no such file/,
 ]
@@ -142,16 +142,14 @@ export class Judge {
   }
 
   async #build(engine: Daemon, client: Client, project: string, { flags }: BuildCase): Promise<Result> {
-    // With a folder of its own, buildx gives the project its own key for the files that an engine keeps.
-    const config = join(project, engine === this.#ours ? 'ours' : 'peer')
+    // This folder decides which kept files an engine uses. BuildKit gets none, because it misses a folder's new mode.
+    const config = engine === this.#ours ? join(project, 'ours') : mkdtempSync(join(project, 'peer-'))
     const env = { DOCKER_HOST: `unix://${engine.socket}`, DOCKER_CONFIG: config, BUILDX_GIT_INFO: '0' }
     const given = flags.map((flag) => flag.replace('PROJECT', project))
     const args = ['build', '--quiet', '--force-rm', '--network=host', ...given, join(project, 'main')]
     const { status, stdout, stderr } = await runCommand(CLIENTS[client], args, { env })
     if (status !== 0) return { error: stderr.trim().split('\n').slice(-3).join('\n') }
-    const saved = await engine.call('GET', `/images/${stdout.trim()}/get`)
-    assert.equal(saved.status, 200, saved.text.slice(0, 200))
-    return { facts: await describeImage(saved.body) }
+    return { facts: await describeImage(engine, stdout.trim()) }
   }
 }
 
