@@ -67,7 +67,8 @@ export async function copyInto(
   await withFolders(source.folder, tree, isInto ? path : dirname(path), options, async (from, to) => {
     if (source.isFolder) await copyTree(from, to, { ...attributesOf(options), only: source.names })
     else await copyEntry(from, name, to, isInto ? source.name : basename(path), attributesOf(options))
-    if (source.isWhole && !isFolder && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), attributesOf(options))
+    if (source.isWhole && !isFolder && !destination.endsWith('/'))
+      copyAttributes(from, to, fstatSync(from), attributesOf(options))
   })
 }
 

@@ -94,7 +94,8 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
 
 function readMounts(instruction: RunInstruction, { expand }: RunScope): readonly RunMount[] {
   const mounts: RunMount[] = []
-  for (const text of instruction.mounts) mounts.push(readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length))
+  for (const text of instruction.mounts)
+    mounts.push(readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length))
   return mounts
 }
 

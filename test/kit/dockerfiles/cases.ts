@@ -129,6 +129,15 @@ function writeDockerfile(choose: Choices, hasTarget: boolean): string {
   return choose.one([`\uFEFF${text.replaceAll('\n', '\r\n')}`, `# escape=\`\n${text.replaceAll(/\\(?=[\n/])/g, '`')}`])
 }
 
+/** buildx overlooks a line that excludes a folder again after an exception in it, so there is no such line. */
+function writeIgnored(choose: Choices): string {
+  const groups = choose.some(IGNORED, 3)
+  const exception = groups.findIndex((group) => /^src\/d.*\n!/.test(group))
+  const isOverlooked = (group: string, at: number): boolean =>
+    exception !== -1 && at > exception && /\/d(?:eep\/?|\*)$/m.test(group)
+  return groups.filter((group, at) => !isOverlooked(group, at)).join('\n')
+}
+
 function change(choose: Choices, { files, flags }: BuildCase): BuildCase {
   const dockerfile = String(files['main/Dockerfile']?.data)
   const changes = choose.one<BuildCase['files'] | undefined>([
@@ -160,7 +169,7 @@ export function generateCases(seed: number): readonly BuildCase[] {
     files['main/src/up'] = { link: 'a.txt' }
     files['main/src/deep/nowhere'] = { link: '../a.txt' }
   }
-  if (choose.oneIn(2)) files['main/.dockerignore'] = { data: choose.some(IGNORED, 3).join('\n') }
+  if (choose.oneIn(2)) files['main/.dockerignore'] = { data: writeIgnored(choose) }
   if (choose.oneIn(8)) files['main/Dockerfile.dockerignore'] = { data: choose.one(IGNORED) }
   const flags = ['--build-context=more=PROJECT/more', ...FLAGS.filter(() => choose.oneIn(8))]
   if (hasTarget) flags.push('--target=result')

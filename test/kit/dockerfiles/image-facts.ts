@@ -77,7 +77,12 @@ async function readFiles(engine: Daemon, id: string): Promise<Map<string, string
 }
 
 export async function describeImage(engine: Daemon, id: string): Promise<ImageFacts> {
-  const { Config, Author = '', Architecture, RootFS } = (await engine.call('GET', `/images/${id}/json`)).json<Inspected>()
+  const {
+    Config,
+    Author = '',
+    Architecture,
+    RootFS,
+  } = (await engine.call('GET', `/images/${id}/json`)).json<Inspected>()
   // dockerd cannot save an image without layers.
   const facts = RootFS.Layers?.length ? await readFiles(engine, id) : new Map<string, string>()
   for (const [field, value] of Object.entries({ ...Config, author: Author, architecture: Architecture })) {
