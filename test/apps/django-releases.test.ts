@@ -97,10 +97,14 @@ test('good releases with uploads lose no request, and ask no question', async (t
   )
 })
 
+function openConsole(words: string): Terminal {
+  const command = `--context dev stack run ${words}`.split(' ')
+  const [file, ...args] = cluster.network.enterOutside([join(PRODUCT, 'bin/essaim'), ...command])
+  return Terminal.run(file, args, { env: { DOCKER_CONFIG: users.folder } })
+}
+
 test('a console creates a superuser', async () => {
-  const command = '--context dev stack run gallery web python manage.py createsuperuser --email ana@example.org'
-  const [file, ...args] = cluster.network.enterOutside([join(PRODUCT, 'bin/essaim'), ...command.split(' ')])
-  using terminal = Terminal.run(file, args, { env: { DOCKER_CONFIG: users.folder } })
+  using terminal = openConsole('gallery web python manage.py createsuperuser --email ana@example.org')
   const answers = [
     [/Username.*: /, 'ana'],
     [/Password: /, 'sesame'],
@@ -175,4 +179,26 @@ test("staging gets production's data a second time", async () => {
   assert.match(output, /Start staging_db: done[^]*Run staging_migrate: done/)
   const count = 'SELECT count(*) FROM gallery_photo'
   assert.equal(await sql(count, 'staging'), await sql(count))
+})
+
+test('the earlier data of staging can be restored, which ends a console with a message', async () => {
+  using shell = openConsole('staging db sh')
+  await shell.until(/# /)
+  const [point] = /before-restore-\w+/.exec(await run('essaim volume history staging_db'))!
+  await run(`essaim volume restore --yes --point ${point} staging_db`)
+  await shell.until(/volume staging_db is being restored/)
+  assert.equal(await shell.ended, 125)
+  await eventually('the database', () => sql('SELECT 1', 'staging'))
+  await assert.rejects(sql('TABLE gallery_photo', 'staging'), /does not exist/)
+})
+
+test("a command whose output is lost with its node's essaimd does not succeed", async () => {
+  await users.run('local', 'docker node update --availability pause m1')
+  using shell = openConsole('gallery migrate sh')
+  await shell.until(/# /)
+  const worker = cluster.host('w1')
+  await worker.killDaemon('SIGKILL')
+  await worker.startDaemon()
+  await shell.until(/did not finish: .*(has restarted|is down)/)
+  assert.equal(await shell.ended, 125)
 })
