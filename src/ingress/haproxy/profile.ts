@@ -81,6 +81,15 @@ function waitingRules(route: Route, { scheme }: Balancer) {
  */
 const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 
+/**
+ * The requests of a gap leave many idle connections to a task that is busy. gunicorn closes those after two seconds, also
+ * if the next request has just arrived. So these routes open a connection for each request, as nginx does.
+ */
+function reuseOptions(route: Route): readonly string[] {
+  const holdsInGaps = waitsForTasks(route) && !scalesToZero(route)
+  return holdsInGaps && route.balancer?.scheme === 'http' ? ['option http-server-close'] : []
+}
+
 function protocolOptions({ scheme, transport: { verifies, serverName, offersHttp2 } }: Balancer): readonly string[] {
   if (scheme !== 'https') return scheme === 'h2c' ? ['proto h2'] : []
   return [
@@ -128,6 +137,7 @@ function newProfile(route: Route): Profile {
     lines: [
       ...(router.accessLog ? [] : SAMPLING),
       ...NO_REPETITION,
+      ...reuseOptions(route),
       ...(waiting?.before ?? []),
       ...rules.flatMap(({ request = [] }) => request),
       ...(waiting?.after ?? []),
