@@ -83,9 +83,14 @@ test("a stack of Docker's client keeps its meaning, in every documented syntax",
   assert.equal(status, 0, stderr)
   assert.match(stdout, /^(> job .*\n){3}$/)
   assert.match(stderr, /network_mode: the running service stays as it is/)
+})
+
+test("a deployment asks before it gives a running service Compose's meaning", async () => {
+  // Compose's meaning of these two is an error, and errors come before questions.
+  writeForms(['no entry point', 'what has no effect'])
   const deployed = await clients.essaim(['stack', 'deploy', '--resolve-image=never', '-c', file, 'shop'])
   assert.equal(deployed.status, 1)
-  assert.match(deployed.stderr, /Nothing was changed\. Add .*--confirm s\d+\.network_mode/)
+  assert.match(deployed.stderr, /Nothing was changed\. .* add .*--confirm s\d+\.network_mode/)
 })
 
 test("a new stack gets the same services as from Docker's client, except where Compose differs", async () => {
