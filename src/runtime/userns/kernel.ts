@@ -1,0 +1,81 @@
+/** Creates user namespaces, and mounts that show files with the owners of such a namespace. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, openSync, writeFileSync } from 'node:fs'
+import { text } from 'node:stream/consumers'
+import { libc, systemError } from '../../shared/base/libc.ts'
+
+export interface NamespaceRequest {
+  /** Lines of `uid_map` and `gid_map`: the first id inside, the first id on the host, and their number. */
+  readonly uids: readonly string[]
+  readonly gids: readonly string[]
+  /**
+   * The host's user whose quotas the namespace uses, such as that of inotify instances. Root by default. This user's
+   * processes on the host have all rights in the namespace.
+   */
+  readonly owner?: number
+}
+
+/** Some systems allow new user namespaces only with this capability. */
+const KEEP_SYS_ADMIN = ['--inh-caps=+sys_admin', '--ambient-caps=+sys_admin']
+/** A process with several threads cannot create a user namespace. This one ends with its input, so also with essaimd. */
+const HOLDER = ['unshare', '--user', 'sh', '-c', 'echo && read -r end']
+
+/**
+ * Creates a user namespace. The kernel deletes it when no descriptor, process or mount uses it.
+ *
+ * @returns a descriptor that the caller closes
+ * @throws the system's error
+ */
+export async function createUserNamespace({ uids, gids, owner }: NamespaceRequest): Promise<number> {
+  const asOwner = owner === undefined ? [] : ['setpriv', `--reuid=${owner}`, ...KEEP_SYS_ADMIN]
+  const [program = '', ...args] = [...asOwner, ...HOLDER]
+  const holder = spawn(program, args, { cwd: '/', env: { PATH: process.env['PATH'] } })
+  await once(holder, 'spawn')
+  const ended = text(holder.stderr)
+  try {
+    const isReady = await Promise.race([once(holder.stdout, 'data').then(() => true), ended.then(() => false)])
+    if (!isReady) throw new Error(`cannot create a user namespace: ${(await ended).trim()}`)
+    writeFileSync(`/proc/${holder.pid}/uid_map`, uids.join('\n'))
+    writeFileSync(`/proc/${holder.pid}/gid_map`, gids.join('\n'))
+    return openSync(`/proc/${holder.pid}/ns/user`, 'r')
+  } finally {
+    holder.kill('SIGKILL')
+  }
+}
+
+const AT_FDCWD = -100
+const OPEN_TREE_CLONE = 1
+const OPEN_TREE_CLOEXEC = 0o2000000
+const AT_EMPTY_PATH = 0x1000
+const MOVE_MOUNT_F_EMPTY_PATH = 4
+const MOUNT_ATTR_IDMAP = 0x100000n
+const MS_PRIVATE = 1n << 18n
+/** Size of struct mount_attr: attr_set, attr_clr, propagation, userns_fd. */
+const ATTRIBUTES_BYTES = 32
+
+/**
+ * Mounts `source` at `target` with other file owners. Mounts below `source` are not visible at `target`. Needs
+ * mount_setattr(2) of Linux 5.12, or 5.19 for a mount that overlayfs uses.
+ *
+ * @param namespaceFd descriptor of a user namespace whose id mapping applies
+ * @throws the system's error
+ */
+export function mountWithOwners(source: string, target: string, namespaceFd: number): void {
+  const checked = (what: string, result: number): number => {
+    if (result < 0) throw systemError(what, source)
+    return result
+  }
+  const tree = checked('open_tree', libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC))
+  try {
+    const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
+    attributes.writeBigUInt64LE(MOUNT_ATTR_IDMAP, 0)
+    // Private: otherwise later mounts below `source` would also appear at `target`.
+    attributes.writeBigUInt64LE(MS_PRIVATE, 16)
+    attributes.writeBigUInt64LE(BigInt(namespaceFd), 24)
+    checked('mount_setattr', libc.mountSetattr(tree, '', AT_EMPTY_PATH, attributes, ATTRIBUTES_BYTES))
+    checked('move_mount', libc.moveMount(tree, '', AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH))
+  } finally {
+    closeSync(tree)
+  }
+}
