@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
-import { BuildSpec, ImageBuild, Node, StoredUser } from "./objects.ts";
+import { BuildSpec, Containment, ImageBuild, Node, StoredUser } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -61,6 +61,8 @@ export interface BuildStep {
   readonly uploadScope: string;
   /** The images of the earlier builds that `spec.contexts` names, by their placeholders. */
   readonly parents: { [key: string]: string };
+  /** Absent unless the stack is contained. */
+  readonly containment?: Containment | undefined;
 }
 
 export interface BuildStep_KnownBasesEntry {
@@ -387,6 +389,7 @@ function createBaseBuildStep(): BuildStep {
     hasBegun: false,
     uploadScope: "",
     parents: {},
+    containment: undefined,
   };
 }
 
@@ -425,6 +428,9 @@ export const BuildStep = {
     Object.entries(message.parents).forEach(([key, value]) => {
       BuildStep_ParentsEntry.encode({ key: key as any, value }, writer.uint32(730).fork()).ldelim();
     });
+    if (message.containment !== undefined) {
+      Containment.encode(message.containment, writer.uint32(1202).fork()).ldelim();
+    }
     return writer;
   },
 
@@ -518,6 +524,13 @@ export const BuildStep = {
             message.parents[entry91.key] = entry91.value;
           }
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.containment = Containment.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -558,6 +571,9 @@ export const BuildStep = {
       }
       return acc;
     }, {});
+    message.containment = (object.containment !== undefined && object.containment !== null)
+      ? Containment.fromPartial(object.containment)
+      : undefined;
     return message;
   },
 };

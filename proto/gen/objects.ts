@@ -603,6 +603,8 @@ export interface ContainerSpec {
   readonly pidMode: string;
   readonly ipcMode: string;
   readonly securityOptions: readonly string[];
+  /** "host" keeps the host's ids in a contained stack. */
+  readonly usernsMode?: string | undefined;
 }
 
 export interface ContainerSpec_LabelsEntry {
@@ -1458,6 +1460,10 @@ export interface Task {
   readonly earlierDatabase?:
     | DataPlace
     | undefined;
+  /** Absent unless its stack was contained when the task was made. */
+  readonly containment?:
+    | Containment
+    | undefined;
   /** Only for a task of `essaim stack run`. It has no `service_id`, so nothing replaces it or sends it requests. */
   readonly oneOff?: Task_OneOff | undefined;
 }
@@ -1473,6 +1479,16 @@ export interface Task_OneOff {
   readonly fromRelease: boolean;
   /** It has no client. It takes the place of a missing service, for as long as a command runs in its stack. */
   readonly isDependency: boolean;
+}
+
+/** What separates a task or a build of a contained stack from its node. See docs/design/containment.md. */
+export interface Containment {
+  readonly stack: string;
+  /** It runs in the user namespace of its stack. False for a service that uses the host. */
+  readonly ownIds: boolean;
+  readonly blocksMetadata: boolean;
+  /** The ports of all nodes that are not published. */
+  readonly blocksNodePorts: boolean;
 }
 
 /** A task without a health check stays STARTING until one of these TCP ports of its container accepts connections. */
@@ -1540,7 +1556,11 @@ export interface NodeDescription {
   /** Round trip to its manager; 0 in a LAN. A distant node gets more time before it counts as down. */
   readonly roundTripMs: number;
   /** The part of the node's memory that containers may not use. */
-  readonly reservedMemoryBytes?: number | undefined;
+  readonly reservedMemoryBytes?:
+    | number
+    | undefined;
+  /** Why the node cannot give stacks user namespaces, or "". Absent before feature level 8. */
+  readonly userNamespaceProblem?: string | undefined;
 }
 
 export interface NodeStatus {
@@ -4463,6 +4483,7 @@ function createBaseContainerSpec(): ContainerSpec {
     pidMode: "",
     ipcMode: "",
     securityOptions: [],
+    usernsMode: undefined,
   };
 }
 
@@ -4572,6 +4593,9 @@ export const ContainerSpec = {
     }
     for (const v of message.securityOptions) {
       writer.uint32(362).string(v!);
+    }
+    if (message.usernsMode !== undefined) {
+      writer.uint32(1202).string(message.usernsMode);
     }
     return writer;
   },
@@ -4834,6 +4858,13 @@ export const ContainerSpec = {
 
           message.securityOptions.push(reader.string());
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.usernsMode = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4897,6 +4928,7 @@ export const ContainerSpec = {
     message.pidMode = object.pidMode ?? "";
     message.ipcMode = object.ipcMode ?? "";
     message.securityOptions = object.securityOptions?.map((e) => e) || [];
+    message.usernsMode = object.usernsMode ?? undefined;
     return message;
   },
 };
@@ -11590,6 +11622,7 @@ function createBaseTask(): Task {
     sharesDatabase: undefined,
     readyPorts: undefined,
     earlierDatabase: undefined,
+    containment: undefined,
     oneOff: undefined,
   };
 }
@@ -11676,6 +11709,9 @@ export const Task = {
     }
     if (message.earlierDatabase !== undefined) {
       DataPlace.encode(message.earlierDatabase, writer.uint32(642).fork()).ldelim();
+    }
+    if (message.containment !== undefined) {
+      Containment.encode(message.containment, writer.uint32(1202).fork()).ldelim();
     }
     if (message.oneOff !== undefined) {
       Task_OneOff.encode(message.oneOff, writer.uint32(1042).fork()).ldelim();
@@ -11879,6 +11915,13 @@ export const Task = {
 
           message.earlierDatabase = DataPlace.decode(reader, reader.uint32());
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.containment = Containment.decode(reader, reader.uint32());
+          continue;
         case 130:
           if (tag !== 1042) {
             break;
@@ -11941,6 +11984,9 @@ export const Task = {
       : undefined;
     message.earlierDatabase = (object.earlierDatabase !== undefined && object.earlierDatabase !== null)
       ? DataPlace.fromPartial(object.earlierDatabase)
+      : undefined;
+    message.containment = (object.containment !== undefined && object.containment !== null)
+      ? Containment.fromPartial(object.containment)
       : undefined;
     message.oneOff = (object.oneOff !== undefined && object.oneOff !== null)
       ? Task_OneOff.fromPartial(object.oneOff)
@@ -12034,6 +12080,84 @@ export const Task_OneOff = {
     message.endReason = object.endReason ?? "";
     message.fromRelease = object.fromRelease ?? false;
     message.isDependency = object.isDependency ?? false;
+    return message;
+  },
+};
+
+function createBaseContainment(): Containment {
+  return { stack: "", ownIds: false, blocksMetadata: false, blocksNodePorts: false };
+}
+
+export const Containment = {
+  encode(message: Containment, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    if (message.ownIds !== false) {
+      writer.uint32(16).bool(message.ownIds);
+    }
+    if (message.blocksMetadata !== false) {
+      writer.uint32(24).bool(message.blocksMetadata);
+    }
+    if (message.blocksNodePorts !== false) {
+      writer.uint32(32).bool(message.blocksNodePorts);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Containment {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseContainment() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.ownIds = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.blocksMetadata = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.blocksNodePorts = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Containment>): Containment {
+    return Containment.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Containment>): Containment {
+    const message = createBaseContainment() as any;
+    message.stack = object.stack ?? "";
+    message.ownIds = object.ownIds ?? false;
+    message.blocksMetadata = object.blocksMetadata ?? false;
+    message.blocksNodePorts = object.blocksNodePorts ?? false;
     return message;
   },
 };
@@ -12437,6 +12561,7 @@ function createBaseNodeDescription(): NodeDescription {
     unreachableHostnames: undefined,
     roundTripMs: 0,
     reservedMemoryBytes: undefined,
+    userNamespaceProblem: undefined,
   };
 }
 
@@ -12492,6 +12617,9 @@ export const NodeDescription = {
     }
     if (message.reservedMemoryBytes !== undefined) {
       writer.uint32(240).int64(message.reservedMemoryBytes);
+    }
+    if (message.userNamespaceProblem !== undefined) {
+      writer.uint32(1202).string(message.userNamespaceProblem);
     }
     return writer;
   },
@@ -12622,6 +12750,13 @@ export const NodeDescription = {
 
           message.reservedMemoryBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.userNamespaceProblem = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12659,6 +12794,7 @@ export const NodeDescription = {
     message.unreachableHostnames = object.unreachableHostnames ?? undefined;
     message.roundTripMs = object.roundTripMs ?? 0;
     message.reservedMemoryBytes = object.reservedMemoryBytes ?? undefined;
+    message.userNamespaceProblem = object.userNamespaceProblem ?? undefined;
     return message;
   },
 };

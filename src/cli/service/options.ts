@@ -250,6 +250,7 @@ const CONTAINER = [
   single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
   single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
   single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
+  single('UsernsMode', '--userns <mode>', '"host" keeps the user ids of the host (Essaim only)'),
   list('Devices', '--device', 'a device of the host (Essaim only)', {
     parse: parseDevice,
     key: (device) => device.PathInContainer,

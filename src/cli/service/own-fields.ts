@@ -8,6 +8,7 @@ const OWN_FIELDS: Json = {
   'TaskTemplate.ContainerSpec.ShmSize': 0,
   'TaskTemplate.ContainerSpec.PidMode': '',
   'TaskTemplate.ContainerSpec.IpcMode': '',
+  'TaskTemplate.ContainerSpec.UsernsMode': '',
   'TaskTemplate.ContainerSpec.Devices': [],
   'TaskTemplate.ContainerSpec.SecurityOpt': [],
   'TaskTemplate.Resources.Reservations.Devices': [],

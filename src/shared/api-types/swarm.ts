@@ -115,6 +115,7 @@ export interface ContainerSpec {
   readonly ShmSize?: number
   readonly PidMode?: string
   readonly IpcMode?: string
+  readonly UsernsMode?: string
   readonly SecurityOpt?: Nullable<readonly string[]>
 }
 

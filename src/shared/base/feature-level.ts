@@ -52,6 +52,9 @@ export const SPARE_IMAGES_LEVEL = 8
 /** Needed for builds with named contexts, or with only a part of their context. An earlier build would ignore both. */
 export const BUILD_CONTEXTS_LEVEL = 8
 
+/** Needed for contained stacks, and for what nodes report for them. An earlier build drops all of that. */
+export const CONTAINMENT_LEVEL = 8
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -109,6 +109,7 @@ const PLAIN_KEYS = {
   privileged: 'Privileged',
   pid: 'PidMode',
   ipc: 'IpcMode',
+  userns_mode: 'UsernsMode',
   security_opt: 'SecurityOpt',
 }
 

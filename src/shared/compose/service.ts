@@ -121,6 +121,7 @@ function containerSpec(name: string, image: string, service: Tree, context: Serv
     ShmSize: parseBytes(`${place}.shm_size`, service['shm_size']),
     PidMode: parseText(service['pid']),
     IpcMode: parseText(service['ipc']),
+    UsernsMode: service['userns_mode'] === 'host' ? 'host' : undefined,
     SecurityOpt: parseList(service['security_opt']),
     Devices: devices(service['devices']),
   })

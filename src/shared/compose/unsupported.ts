@@ -44,7 +44,7 @@ const REFUSED: Readonly<Record<string, Refusal>> = {
       : !/^(runc|crun|io\.containerd\.runc\.v2)$/.test(value) && `the node chooses the runtime; ${REMOVE}`,
   storage_opt: `a task's file system has no options; ${REMOVE}`,
   use_api_socket: unless(/^false$/, 'mount /var/run/docker.sock under volumes instead'),
-  userns_mode: unless(/^host$/, `tasks have no user namespace; ${REMOVE}, and set user`),
+  userns_mode: unless(/^host$/, `the cluster chooses the user namespace; ${REMOVE}, and set user`),
   uts: `a task has its own host name; write hostname: "{{.Node.Hostname}}" instead`,
   volume_driver: 'set driver for each volume under the top-level volumes instead',
   volumes_from: 'tasks can be on different nodes; list the same named volumes under volumes of both services instead',

@@ -1,6 +1,7 @@
 /** The fields of a service's container spec. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import type { DeviceMapping, HealthConfig, Ulimit } from '../api-types/containers.ts'
+import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import {
   always,
   checked,
@@ -20,6 +21,7 @@ import {
   table,
   text,
   texts,
+  zeroAsOmitted,
   type Codec,
 } from './codec.ts'
 import { containerMount, IMAGE_REFERENCE, MOUNT, mountsProblem } from './mounts.ts'
@@ -324,6 +326,13 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
   safeRow('ShmSize', 'shmSizeBytes', integer, 'size of /dev/shm (Essaim)', { own: true, apply: host('ShmSize') }),
   row('PidMode', 'pidMode', text, 'PID namespace (Essaim)', { own: true, apply: host('PidMode') }),
   row('IpcMode', 'ipcMode', text, 'IPC namespace (Essaim)', { own: true, apply: host('IpcMode') }),
+  row('UsernsMode', 'usernsMode', zeroAsOmitted(text), "host keeps the host's user ids (Essaim)", {
+    own: true,
+    level: CONTAINMENT_LEVEL,
+    example: 'host',
+    validate: (mode) => !['', 'host'].includes(mode) && `UsernsMode must be empty or host, not '${mode}'`,
+    apply: host('UsernsMode'),
+  }),
   row('SecurityOpt', 'securityOptions', texts, 'the same as --security-opt (Essaim)', {
     own: true,
     apply: host('SecurityOpt'),

@@ -125,7 +125,8 @@ async function findBase({ names }: ImageParts, build: RemoteBuild, name: string,
   return loaded ?? known ?? (await names.findInRegistry(deployer, name, login, signal))
 }
 
-function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
+function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
+  const { stack, uploadScope, spec, node, deployer, containment } = build
   const { name, context, dockerfile, args, target, labels, noCache, extraHosts, noNetwork, shmBytes } = spec
   const secrets = Object.entries(spec.secrets).map(([id, data]) => [id, Buffer.from(data).toString('base64')] as const)
   return {
@@ -146,6 +147,7 @@ function toOrder({ stack, uploadScope, spec, node, deployer }: RemoteBuild, base
     bases,
     secrets: Object.fromEntries(secrets),
     isOfDeployer: deployer !== undefined,
+    containment,
     limits: computeLimits(node, deployer),
   }
 }

@@ -46,6 +46,7 @@ test('Essaim-only options can be set, changed and unset separately', async () =>
     ShmSize: 67_108_864,
     PidMode: 'host',
     IpcMode: 'private',
+    UsernsMode: 'host',
     Devices: [
       { PathOnHost: '/dev/full', PathInContainer: '/dev/full', CgroupPermissions: 'rwm' },
       { PathOnHost: '/dev/null', PathInContainer: '/dev/zip', CgroupPermissions: 'r' },

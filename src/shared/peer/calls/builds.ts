@@ -43,6 +43,10 @@ export const BUILD_ORDER = z.object({
   noNetwork: z.boolean(),
   shmBytes: z.number(),
   isOfDeployer: z.boolean(),
+  /** Absent unless the stack is contained. */
+  containment: z.optional(
+    z.object({ stack: z.string(), ownIds: z.boolean(), blocksMetadata: z.boolean(), blocksNodePorts: z.boolean() }),
+  ),
   /** All images that the build may use, by their names in the Dockerfile. */
   bases: z.record(z.string(), FETCH_ORDER),
   limits: z.object({ memoryBytes: z.number(), nanoCpus: z.number(), diskBytes: z.number(), timeMs: z.number() }),

@@ -96,6 +96,7 @@ test('exactly these fields of a service are only for admins, whatever their valu
     'Resources.Reservations.GenericResources',
     'Resources.SwapBytes',
     'SecurityOpt',
+    'UsernsMode',
   ])
 })
 

@@ -157,6 +157,7 @@ const container = some(
       ShmSize: bytes,
       PidMode: one('host'),
       IpcMode: one('none'),
+      UsernsMode: one('host'),
       SecurityOpt: few(one('label=disable')),
     },
     Devices: few(one({ PathOnHost: '/dev/a', PathInContainer: '/dev/b', CgroupPermissions: 'r' })),
