@@ -175,7 +175,7 @@ test('open requests add tasks', async () => {
 })
 
 test('a stopped service answers the first request, even if it needs a while to listen', async () => {
-  const [create] = commands('scale-to-zero.md')
+  const [create] = commandsOf(join(ROOT, 'docs/guides/scaling.md')).get('Scale to zero') ?? []
   await sh(`${create!.replace('15m', '1s --stop-grace-period 0s')} sh -c 'sleep 2; exec httpd -f -h /www'`)
   for (let round = 0; round < 2; round += 1) {
     await until(
