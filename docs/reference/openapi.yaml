@@ -1402,6 +1402,60 @@ paths:
                 $ref: "#/components/schemas/StackSpecs"
         default:
           $ref: "#/components/responses/Error"
+  /stacks/{name}/containment:
+    get:
+      operationId: getStacksByNameContainment
+      tags:
+        - stacks
+      description: Shows what separates the services of a stack from their nodes.
+      x-role: viewer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackContainment"
+        default:
+          $ref: "#/components/responses/Error"
+    post:
+      operationId: postStacksByNameContainment
+      tags:
+        - stacks
+      description: Turns containment on or off, also before the first deployment. Starts an update of the outdated services.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Contained:
+                  type: boolean
+              required:
+                - Contained
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/StackContainment"
+        default:
+          $ref: "#/components/responses/Error"
   /stacks/{name}/files/{tree}:
     post:
       operationId: postStacksByNameFilesByTree
@@ -4195,6 +4249,10 @@ components:
                   type: array
                   items:
                     type: string
+                Reach:
+                  type: array
+                  items:
+                    type: string
             Limits:
               type: object
               properties:
@@ -4391,6 +4449,7 @@ components:
         - git-undeployed
         - git-drift
         - builder-missing
+        - not-contained
         - route-conflict
         - proxy
         - route-invalid
@@ -5258,6 +5317,27 @@ components:
         - ID
         - Name
         - Values
+    ServiceContainment:
+      type: object
+      properties:
+        Name:
+          type: string
+        HostUse:
+          description: Why it keeps the host's user ids even in a contained stack, such as `is privileged`.
+          type: string
+        ReachesMetadata:
+          type: boolean
+        ReachesNodePorts:
+          type: boolean
+          description: Whether it reaches the ports of nodes that are not published.
+        Outdated:
+          type: boolean
+          description: Some of its tasks were made with other settings, and must be replaced.
+      required:
+        - Name
+        - ReachesMetadata
+        - ReachesNodePorts
+        - Outdated
     ServiceTemplates:
       type: object
       properties:
@@ -5398,6 +5478,18 @@ components:
         - Subpath
         - Target
       additionalProperties: false
+    StackContainment:
+      type: object
+      properties:
+        Contained:
+          type: boolean
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ServiceContainment"
+      required:
+        - Contained
+        - Services
     StackGit:
       type: object
       properties:
@@ -5983,6 +6075,10 @@ components:
                   type: array
                   items:
                     type: string
+                Reach:
+                  type: array
+                  items:
+                    type: string
             Limits:
               type: object
               properties:
@@ -6152,6 +6248,10 @@ components:
               items:
                 type: string
             Images:
+              type: array
+              items:
+                type: string
+            Reach:
               type: array
               items:
                 type: string

@@ -685,6 +685,12 @@ export interface RegistryLogin {
   readonly registryAuth: string;
 }
 
+export interface ContainmentRequest {
+  readonly stack: string;
+  /** Only for `SetStackContainment`. */
+  readonly contained: boolean;
+}
+
 function createBaseRenameAttachmentRequest(): RenameAttachmentRequest {
   return { taskId: "", containerName: "" };
 }
@@ -6144,6 +6150,62 @@ export const RegistryLogin = {
   },
 };
 
+function createBaseContainmentRequest(): ContainmentRequest {
+  return { stack: "", contained: false };
+}
+
+export const ContainmentRequest = {
+  encode(message: ContainmentRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    if (message.contained !== false) {
+      writer.uint32(16).bool(message.contained);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ContainmentRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseContainmentRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.contained = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ContainmentRequest>): ContainmentRequest {
+    return ContainmentRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ContainmentRequest>): ContainmentRequest {
+    const message = createBaseContainmentRequest() as any;
+    message.stack = object.stack ?? "";
+    message.contained = object.contained ?? false;
+    return message;
+  },
+};
+
 /** The headings are the features of `CONTROL_CALLS` in src/shared/peer/authorisation.ts. */
 export type ControlService = typeof ControlService;
 export const ControlService = {
@@ -6450,6 +6512,24 @@ export const ControlService = {
     requestDeserialize: (value: Buffer) => StackVariablesRequest.decode(value),
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  getStackContainment: {
+    path: "/essaim.v1.Control/GetStackContainment",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ContainmentRequest) => Buffer.from(ContainmentRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ContainmentRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  setStackContainment: {
+    path: "/essaim.v1.Control/SetStackContainment",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ContainmentRequest) => Buffer.from(ContainmentRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ContainmentRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
   getStackGit: {
     path: "/essaim.v1.Control/GetStackGit",
@@ -7164,6 +7244,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
   getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
   updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
+  getStackContainment: handleUnaryCall<ContainmentRequest, ReleaseReply>;
+  setStackContainment: handleUnaryCall<ContainmentRequest, ReleaseReply>;
   getStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
   updateStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
   removeStackGit: handleUnaryCall<GitRequest, Empty>;
@@ -7727,6 +7809,36 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  getStackContainment(
+    request: ContainmentRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackContainment(
+    request: ContainmentRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getStackContainment(
+    request: ContainmentRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  setStackContainment(
+    request: ContainmentRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  setStackContainment(
+    request: ContainmentRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  setStackContainment(
+    request: ContainmentRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   getStackGit(
     request: GitRequest,

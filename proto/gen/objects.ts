@@ -1481,6 +1481,14 @@ export interface Task_OneOff {
   readonly isDependency: boolean;
 }
 
+/** The settings of a stack. Like its grants and variables, they outlast its services. Stacks of earlier builds have none. */
+export interface StackSettings {
+  /** The name of the stack. */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly contained: boolean;
+}
+
 /** What separates a task or a build of a contained stack from its node. See docs/design/containment.md. */
 export interface Containment {
   readonly stack: string;
@@ -2641,6 +2649,7 @@ export interface StoreAction {
     | { readonly $case: "stackVariables"; readonly value: StackVariables }
     | { readonly $case: "releaseImages"; readonly value: ReleaseImages }
     | { readonly $case: "gitSource"; readonly value: GitSource }
+    | { readonly $case: "stackSettings"; readonly value: StackSettings }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -12084,6 +12093,73 @@ export const Task_OneOff = {
   },
 };
 
+function createBaseStackSettings(): StackSettings {
+  return { id: "", meta: undefined, contained: false };
+}
+
+export const StackSettings = {
+  encode(message: StackSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.contained !== false) {
+      writer.uint32(24).bool(message.contained);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StackSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStackSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.contained = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StackSettings>): StackSettings {
+    return StackSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StackSettings>): StackSettings {
+    const message = createBaseStackSettings() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.contained = object.contained ?? false;
+    return message;
+  },
+};
+
 function createBaseContainment(): Containment {
   return { stack: "", ownIds: false, blocksMetadata: false, blocksNodePorts: false };
 }
@@ -21224,6 +21300,9 @@ export const StoreAction = {
       case "gitSource":
         GitSource.encode(message.target.value, writer.uint32(450).fork()).ldelim();
         break;
+      case "stackSettings":
+        StackSettings.encode(message.target.value, writer.uint32(1202).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -21371,6 +21450,13 @@ export const StoreAction = {
 
           message.target = { $case: "gitSource", value: GitSource.decode(reader, reader.uint32()) };
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.target = { $case: "stackSettings", value: StackSettings.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -21458,6 +21544,11 @@ export const StoreAction = {
     }
     if (object.target?.$case === "gitSource" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "gitSource", value: GitSource.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "stackSettings" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "stackSettings", value: StackSettings.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

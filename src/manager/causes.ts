@@ -19,6 +19,6 @@ export function withStorableCause(view: ReadView, service: Service): Service {
 }
 
 export function toStorableDescription(view: ReadView, description: NodeDescription): NodeDescription {
-  if (description.unreachableHostnames === undefined || keepsCauses(view)) return description
-  return { ...description, unreachableHostnames: undefined }
+  if (keepsCauses(view)) return description
+  return { ...description, unreachableHostnames: undefined, userNamespaceProblem: undefined }
 }

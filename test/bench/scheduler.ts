@@ -133,6 +133,7 @@ function makeTask(view: ReadView, number: number, shape: Shape): Task {
   const service = view.get('service', `s${Math.floor(number / replicas) % shape.services}`) as Service
   const slot = (number % replicas) + 1
   const task = newTask({
+    containment: undefined,
     service,
     cluster: undefined,
     slot,

@@ -123,6 +123,7 @@ testRoutes('releases', async () => {
     essaim service history shop_web
     essaim stack ls`)
   await client.call('GET /stacks/{name}/releases/{number}/content', { params: { name: 'shop', number: 1 } })
+  await run('essaim stack contain shop\nessaim stack contain --show shop', PRODUCT)
   const body = { Service: 'web', Cmd: ['true'] }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
   await client.call('POST /runs/{id}/start', { params: { id: ID } })

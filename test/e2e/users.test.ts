@@ -163,6 +163,7 @@ const FOR_VIEWERS = `
   GET /containers/json | GET /containers/{id}/json | GET /containers/{id}/logs | GET /containers/{id}/stats
   GET /networks | GET /networks/{id} | GET /status
   GET /stacks | GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number} | GET /stacks/{name}/git
+  GET /stacks/{name}/containment
   GET /metrics | GET /metrics/current | GET /metrics/series
   GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}

@@ -8,6 +8,7 @@ import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { stackLogsCommand } from '../service/log-search.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { stackContain } from '../stack/contain.ts'
 import { stackEnvCommands } from '../stack/env.ts'
 import { stackExportCommand } from '../stack/export.ts'
 import { currentFolder, toComposePath } from '../stack/folder.ts'
@@ -241,6 +242,7 @@ const stack: GroupSpec = {
   help: 'Manage Swarm stacks',
   commands: [
     config,
+    stackContain,
     ...RELEASE_COMMANDS,
     stackEnvCommands,
     stackExportCommand,

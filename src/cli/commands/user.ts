@@ -2,7 +2,7 @@
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
-import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_GRANT_NAMES } from '../../shared/api-types/users.ts'
+import { ALL_STACKS, GRANTS, ROLES, STACK_GRANT_NAMES, USER_GRANT_NAMES } from '../../shared/api-types/users.ts'
 import type { ApiStatus, AuditEntry, UserJson } from '../../shared/api-types/users.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { instantMs } from '../../shared/base/units.ts'
@@ -18,6 +18,8 @@ import { formatGrants, LIMIT_OPTIONS, listOf, parseLimits, parseOption, updateGr
 import { key, LIFE_OPTIONS, link, parseLife, printLink, REMOVAL_OPTIONS, toRemovalQuery } from '../user/keys.ts'
 import { warnOfMadeKeys } from '../user/keys.ts'
 import { Flags } from '../parse/given-flags.ts'
+
+const USER_GRANTS = USER_GRANT_NAMES.map((name) => GRANTS[name])
 
 function printStatus(cli: Cli, { Enabled, Port, Names, Problem }: ApiStatus): number {
   if (!Enabled) cli.stdout.write('API for users: disabled\n')
@@ -107,12 +109,12 @@ const add: CommandSpec = {
     { flags: '--link', help: 'Print a link for "essaim login" instead of writing a file' },
     ...SPEC_OPTIONS,
     ...CONTEXT_OPTIONS,
-    ...Object.values(GRANTS).map(({ flag, help }) => ({ flags: `--${flag} <list>`, list: true, help })),
+    ...USER_GRANTS.map(({ flag, help }) => ({ flags: `--${flag} <list>`, list: true, help })),
   ],
   async run(cli, [Name = ''], options) {
     const Role = new Flags(options).text('role')
     if (Role === undefined) throw invalidArgument('bad-option', `"--role" is required: use ${ROLES.join(', ')}`)
-    const Grants = Object.fromEntries(GRANT_NAMES.map((name) => [name, listOf(options, GRANTS[name].flag)]))
+    const Grants = Object.fromEntries(USER_GRANT_NAMES.map((name) => [name, listOf(options, GRANTS[name].flag)]))
     if (Role === 'viewer') Grants['Stacks'] ??= [ALL_STACKS]
     if (options['link'] === true && options['output'] !== undefined)
       throw invalidArgument('bad-option', 'conflicting options: use either --link or --output')
@@ -135,7 +137,7 @@ const update: CommandSpec = {
   needsFlags: true,
   options: [
     ...SPEC_OPTIONS,
-    ...Object.values(GRANTS).flatMap(({ flag, help }) => [
+    ...USER_GRANTS.flatMap(({ flag, help }) => [
       { flags: `--${flag}-add <list>`, list: true, help },
       { flags: `--${flag}-rm <list>`, list: true, help: `Take back a grant of --${flag}` },
     ]),

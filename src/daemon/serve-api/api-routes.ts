@@ -17,6 +17,7 @@ import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
+import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { migrationRoute } from '../../api/routes/migration.ts'
 import { swarmRoutes } from '../../api/routes/swarm.ts'
@@ -195,6 +196,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),
+    ...containmentRoutes({ control }),
     ...stackGitRoutes({ control }),
     ...runRoutes({ control, clock }),
     ...configRoutes({ control }),

@@ -177,6 +177,7 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
       // A refused name may be a misplaced value, but such a request has no details.
       return [...named('set', { names }, 'names'), ...named('removed', received, 'Remove')]
     }
+    if (key === 'POST /stacks/{name}/containment') return [read(received, 'Contained') === true ? 'on' : 'off']
     if (key === 'POST /stacks/{name}/git')
       return Object.entries(GIT_FIELDS).flatMap(([field, noun]) => named(noun, received, field))
     if (key.startsWith('POST /backups/') || key === 'POST /volume-history/restore')

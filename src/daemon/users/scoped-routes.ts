@@ -18,6 +18,7 @@ import { secretRoutes } from '../../api/routes/secrets.ts'
 import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
+import { containmentRoutes } from '../../api/routes/containment.ts'
 import { stackVariableRoutes } from '../../api/routes/stack-variables.ts'
 import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-volumes.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
@@ -83,6 +84,7 @@ export class ScopedRoutes {
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
+      ...containmentRoutes({ control }),
       ...stackGitRoutes({ control }),
       ...runRoutes({ control, clock }),
       ...configRoutes({ control }),

@@ -1,6 +1,7 @@
 /** Describes a service to a node that runs a temporary container of it, for a restore or a test. Pure. */
 import type { DumpReader } from '../../../proto/gen/backup.ts'
 import { Task } from '../../../proto/gen/objects.ts'
+import { findTaskContainment } from '../../shared/access/index.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import type { MountingService } from './coverage.ts'
@@ -14,8 +15,17 @@ export function toReader(
   const { secrets = [], configs = [] } = containerOf(service.spec) ?? {}
   const spec = service.spec?.task
   const serviceAnnotations = service.spec?.annotations
+  const containment = findTaskContainment(view, service.spec)
   return {
-    task: { ...Task.create(), ...ids, spec, serviceAnnotations, serviceId: service.id, slot: slots[0] ?? 0 },
+    task: {
+      ...Task.create(),
+      ...ids,
+      spec,
+      serviceAnnotations,
+      containment,
+      serviceId: service.id,
+      slot: slots[0] ?? 0,
+    },
     secrets: secrets.flatMap(({ objectId }) => view.get('secret', objectId) ?? []),
     configs: configs.flatMap(({ objectId }) => view.get('config', objectId) ?? []),
     command: policy.dump?.restore ?? '',

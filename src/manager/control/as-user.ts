@@ -21,6 +21,7 @@ import { hasClass, invalidArgument, notFound, permissionDenied } from '../../sha
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { ProcessorShare } from '../../shared/base/processor-share.ts'
 import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
+import { containIfNew } from '../stack-settings.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
 import { find, findTask } from './references.ts'
@@ -105,7 +106,7 @@ function scopedStore(store: Store, caller: UserCaller, share: ProcessorShare): S
     clock: store.clock,
     view: (read) => store.view((view) => measured(() => read(visibleView(view, toDeployer(view, caller).user)))),
     update: (write, signal) =>
-      store.update((view) => measured(() => write(judgedView(view, toDeployer(view, caller)))), signal),
+      store.update((view) => measured(() => write(containingView(view, toDeployer(view, caller)))), signal),
     draft: refuse,
     watch: refuse,
     onCommit: refuse,
@@ -160,6 +161,18 @@ function judgedView(view: WriteView, deployer: Deployer): WriteView {
     remove(kind, id) {
       judgeChange(deployer, { kind, before: view.get(kind, id) ?? {}, after: undefined })
       view.remove(kind, id)
+    },
+  }
+}
+
+/** As `judgedView`, for a deployer's own call: its first service makes a stack. A release decides that at its start. */
+function containingView(view: WriteView, deployer: Deployer): WriteView {
+  const judged = judgedView(view, deployer)
+  return {
+    ...judged,
+    create(kind, object) {
+      if (kind === 'service') containIfNew(view, ownerOf((object as Service).spec?.annotations?.labels))
+      judged.create(kind, object)
     },
   }
 }

@@ -16,6 +16,7 @@ import type { TagQueries } from '../automation/index.ts'
 import type { BuildHandlers } from '../stacks/images/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { backupHandlers } from '../backup/index.ts'
+import { containmentHandlers } from './containment.ts'
 import { forecastHandlers } from './forecast.ts'
 import { httpHandlers } from './http.ts'
 import { networkHandlers } from './networks.ts'
@@ -75,6 +76,7 @@ export function createControlHandlers(
     ...secretHandlers(parts),
     ...configHandlers(parts),
     ...variableHandlers(parts),
+    ...containmentHandlers(parts),
     ...volumeHandlers(parts),
     ...forecastHandlers(parts),
     ...httpHandlers(parts),

@@ -3,7 +3,7 @@ import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
 import type { AccessRequest, AccessState, RemovedAccess } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
-import { ApiSettings, StoredUser, type Task } from '../../../proto/gen/objects.ts'
+import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../proto/gen/objects.ts'
 import {
   describeCredential,
   findDeployer,
@@ -17,6 +17,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
+import { replaceOutdatedTasks, requireChangeable } from './containment.ts'
 import { endLinksOf, findCaller, listDependents, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
@@ -84,19 +85,25 @@ export function userHandlers(parts: ControlParts) {
 async function grantToStack(parts: ControlParts, { reference, version, spec }: PutUserRequest): Promise<StoredUser> {
   const id = nameOf({ spec })
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
-  await parts.store.update((view) => {
-    const stack = id.slice(STACK_ACCOUNT.length)
+  const stack = id.slice(STACK_ACCOUNT.length)
+  const hasOtherReach = await parts.store.update((view) => {
     const [source] = view.byName('gitSource', stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
     const stored = view.get('user', id)
     if (stored !== undefined || version !== 0) requireSpecSeen(stored?.meta, version)
+    const differs = formatReach(stored?.spec) !== formatReach(spec)
+    if (differs) requireChangeable(view, stack)
     putStackAccount(view, stack, spec)
+    return differs
   })
+  if (hasOtherReach) await replaceOutdatedTasks(parts.store, stack)
   const account = parts.store.view((view) => findDeployer(view, id)) ?? StoredUser.create()
   await moveOffManagers(parts, account)
   return account
 }
+
+const formatReach = (spec: UserSpec | undefined): string => spec?.grants['Reach']?.values.join() ?? ''
 
 /** An id prefix is not accepted: a typo must not give another user's rights to somebody. */
 export function findUser(view: ReadView, reference: string): StoredUser {

@@ -59,7 +59,7 @@ function replace(scenario: Scenario, service: Service, task: Task): Task | Outco
 function createPending({ draft, nowMs, random }: Scenario, service: Service, old: Task): Task {
   const place = { slot: old.slot, nodeId: '' }
   const start = { desiredState: TaskState.RUNNING, startAfterMs: 0 }
-  const task = newTask({ service, cluster: draft.cluster(), nowMs, random, ...place, ...start })
+  const task = newTask({ service, cluster: draft.cluster(), containment: undefined, nowMs, random, ...place, ...start })
   const status = TaskStatus.fromPartial({ state: TaskState.PENDING })
   return { ...task, status, networks: old.networks, endpoint: old.endpoint }
 }

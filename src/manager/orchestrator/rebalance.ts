@@ -18,6 +18,7 @@ import type { LoopComponents } from './service-loop.ts'
 import { newTask } from './task-factory.ts'
 import { isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from '../task-rules/update-status.ts'
+import { findTaskContainment } from '../../shared/access/index.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
 const MOVE_PAUSE_MS = 5_000
@@ -141,6 +142,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
           const task = newTask({
             service,
             cluster: view.cluster(),
+            containment: findTaskContainment(view, service.spec),
             slot: balance.slot,
             nodeId: balance.nodeId,
             desiredState,

@@ -18,6 +18,7 @@ import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
 import { isRollingBack, updateConfigOf } from '../task-rules/update-status.ts'
+import { findTaskContainment } from '../../shared/access/index.ts'
 
 export interface LoopComponents {
   readonly store: Store
@@ -291,6 +292,7 @@ class ServiceLoop extends RoundLoop {
         lostNodes,
         service,
         cluster,
+        containment: findTaskContainment(view, service.spec),
         slot: typeof key === 'number' ? key : 0,
         nodeId: typeof key === 'number' ? '' : key,
         desiredState,

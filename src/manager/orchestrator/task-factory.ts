@@ -1,5 +1,5 @@
 /** Creates tasks. */
-import { TaskState, type Cluster, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Cluster, type Containment, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { writableMounts } from '../volumes/index.ts'
@@ -9,6 +9,8 @@ import { isStartFirst } from '../task-rules/update-status.ts'
 export interface NewTask {
   readonly service: Service
   readonly cluster: Cluster | undefined
+  /** From `findTaskContainment`. */
+  readonly containment: Containment | undefined
   /** From 1 up; 0 for global services. */
   readonly slot: number
   /** Node on which the task must run; '' lets the scheduler choose. */
@@ -70,6 +72,7 @@ export function newTask(input: NewTask): Task {
     volumeNodeId: '',
     volumeIds: [],
     ...(readyPorts && { readyPorts }),
+    ...(input.containment && { containment: input.containment }),
     exclusive: writes && !mayOverlap(service),
     ...(writes && { sharesDatabase: service.keepsSharing === true }),
     ...(input.lostNodes ? { lostNodes: input.lostNodes } : {}),

@@ -20,6 +20,7 @@ import type {
   Secret,
   Service,
   ServiceVersions,
+  StackSettings,
   StackVariables,
   StoreAction,
   StoredUser,
@@ -37,6 +38,7 @@ export interface ObjectKinds {
   readonly releaseContent: ReleaseContent
   readonly releaseImages: ReleaseImages
   readonly task: Task
+  readonly stackSettings: StackSettings
   readonly stackVariables: StackVariables
   readonly gitSource: GitSource
   readonly network: Network

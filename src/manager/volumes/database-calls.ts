@@ -7,6 +7,7 @@ import type { RpcCaller, Handlers } from '../rpc/contract.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { recordPlaces } from './places.ts'
+import { findTaskContainment } from '../../shared/access/index.ts'
 
 export function createDatabaseHandlers(store: Store): Omit<Handlers<typeof VolumesService>, 'report'> {
   return {
@@ -52,7 +53,12 @@ function toPlan(view: ReadView, caller: RpcCaller, volumeId: string): UpgradePla
     const task = Task.create({ id: operation.id, nodeId: operation.nodeId, slot: 1 })
     return {
       ...DumpReader.create(),
-      task: { ...task, spec: spec?.task, serviceAnnotations: spec?.annotations },
+      task: {
+        ...task,
+        spec: spec?.task,
+        serviceAnnotations: spec?.annotations,
+        containment: findTaskContainment(view, spec),
+      },
       secrets: secrets.flatMap(({ objectId }) => view.get('secret', objectId) ?? []),
       configs: configs.flatMap(({ objectId }) => view.get('config', objectId) ?? []),
     }

@@ -10,6 +10,7 @@ import { AUTHORS_LEVEL } from '../base/feature-level.ts'
 import { CONFINED_LABEL, IMAGE_LABEL } from '../base/stack-labels.ts'
 import { judgeChange, lacksConstraint } from './changes.ts'
 import { claimService } from './claims.ts'
+import { judgeHostGateway } from './containment.ts'
 import { findDeployer, inStack, stackAccountId } from './stack-grants.ts'
 import { imagesIn, judgeShell } from './tasks.ts'
 import { hasRole, isStackAccount, mayDeploy, nameOf, stackOwning, type Deployer, type WholeStore } from './users.ts'
@@ -101,6 +102,7 @@ function claimAs(deployer: Deployer, spec: ServiceSpec): ServiceSpec {
 function mayReach(facts: WholeStore, user: StoredUser, spec: ServiceSpec): boolean {
   return isGranted(() => {
     const deployer = { user, facts, images: [] }
+    judgeHostGateway(deployer, spec)
     const { task, annotations } = claimAs(deployer, spec)
     judgeShell(deployer, { spec: task, serviceAnnotations: annotations })
   })

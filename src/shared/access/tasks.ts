@@ -3,6 +3,7 @@ import { Mount, MountType, ServiceSpec, type Annotations } from '../../../proto/
 import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
+import { judgeHostGateway } from './containment.ts'
 import { findPrefix, judgeLabels, judgeName } from './names.ts'
 import { withinStack } from './stack-grants.ts'
 import { grantsOf, mayDeploy, mayUse, nameOf, refusal, stackOwning, type Deployer } from './users.ts'
@@ -31,6 +32,7 @@ export function judgeShell(
   if (spec === undefined || !mayDeploy(deployer.user, ownerOf(serviceAnnotations?.labels)))
     throw refusal(deployer.user, '', 'enter this task')
   judgeFields(deployer, { ...ServiceSpec.create(), task: spec })
+  judgeHostGateway(deployer, { annotations: serviceAnnotations, task: spec })
   judgeTaskSpec(withinStack(deployer, ownerOf(serviceAnnotations?.labels)), spec, serviceAnnotations)
 }
 

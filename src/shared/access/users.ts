@@ -10,6 +10,7 @@ import type {
   Secret,
   Service,
   ServiceVersions,
+  StackSettings,
   StackVariables,
   Task,
   Volume,
@@ -31,6 +32,7 @@ interface Kinds {
   readonly user: StoredUser
   readonly release: Release
   readonly releaseContent: ReleaseContent
+  readonly stackSettings: StackSettings
   readonly stackVariables: StackVariables
   readonly gitSource: GitSource
 }
@@ -159,6 +161,7 @@ const GRANT_FORMS: Readonly<Record<GrantName, readonly [RegExp, string]>> = {
   ],
   Registries: [/^[a-z\d][a-z\d.-]*(:\d+)?$/, 'host names, such as registry.example.org:5000'],
   Images: [/^[a-z\d][\w.-]*(:\d+(?=\/))?(\/[\w.-]+)*$/, 'names of images without a tag, such as postgres'],
+  Reach: [/^(metadata|node-ports)$/, 'metadata or node-ports'],
 }
 /** The audit log uses these names for callers that are no users. */
 const RESERVED_NAMES = ['local', 'unknown']
@@ -189,6 +192,8 @@ export function validateUserSpec(spec: UserSpec | undefined): asserts spec is Us
   }
   if (spec.role === 'deployer' && spec.grants['Stacks']?.values.includes(ALL_STACKS))
     throw bad('Grants.Stacks', 'of a deployer must name each stack')
+  if (!isAccount && spec.grants['Reach']?.values.length)
+    throw bad('Grants.Reach', 'is only for stacks; use "essaim stack grant --reach"')
   if (spec.workersOnly && spec.role !== 'deployer')
     throw bad('Limits.WorkersOnly', `would have no effect for the role ${spec.role}; turn it off`)
   if ([spec.memoryBytes, spec.nanoCpus, spec.tasks, spec.imageBytes].some((limit) => limit < 0))

@@ -18,6 +18,10 @@ export const GRANTS = {
   HostFolders: { flag: 'host-folder', help: 'Folder of the nodes that services may mount, as PATH or PATH:ro' },
   Registries: { flag: 'registry', help: 'Registry that may be used in addition to the large public ones' },
   Images: { flag: 'image', help: "Image on the managers that may be used without a registry's permission" },
+  Reach: {
+    flag: 'reach',
+    help: 'What a contained stack may call: metadata or node-ports; a change replaces its tasks',
+  },
 } as const
 export type GrantName = keyof typeof GRANTS
 export const GRANT_NAMES = Object.keys(GRANTS) as readonly GrantName[]

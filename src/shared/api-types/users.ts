@@ -11,3 +11,6 @@ export const ALL_STACKS = '*'
 export const STACK_ACCOUNT = 'stack:'
 
 export const STACK_GRANT_NAMES = GRANT_NAMES.filter((name) => name !== 'Stacks' && name !== 'ViewedStacks')
+
+/** `Reach` holds for all tasks of a stack, whoever has deployed them. So no user has it. */
+export const USER_GRANT_NAMES = GRANT_NAMES.filter((name) => name !== 'Reach')

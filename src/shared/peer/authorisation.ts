@@ -89,6 +89,10 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetStackVariables: forUsers(reading(CONTROL)),
     UpdateStackVariables: forUsers(CONTROL),
   },
+  containment: {
+    GetStackContainment: forUsers(reading(CONTROL)),
+    SetStackContainment: CONTROL,
+  },
   git: {
     GetStackGit: forUsers(reading(CONTROL)),
     UpdateStackGit: forUsers(CONTROL),

@@ -9,6 +9,7 @@ import type { Problem } from '../../../proto/gen/status.ts'
 import { findBackupProblems } from './backups.ts'
 import { findBuilderProblems } from './builders.ts'
 import { findContainerProblems } from './containers.ts'
+import { findContainmentProblems } from './containment.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
@@ -41,6 +42,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
     ...findContainerProblems(facts),
+    ...findContainmentProblems(facts),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
     ...findBuilderProblems(facts),

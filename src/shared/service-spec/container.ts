@@ -229,7 +229,7 @@ function extraHosts(line: string): readonly string[] {
 const SAFE_SYSCTL =
   /^net\.(core\.somaxconn|ipv4\.(ip_(local_(port_range|reserved_ports)|unprivileged_port_start)|ping_group_range|tcp_(syncookies|fin_timeout|keepalive_(time|intvl|probes))))$/
 /** Containers have these anyway. Careful users drop all, and add back those that they need. */
-const DEFAULT_CAPABILITY =
+export const DEFAULT_CAPABILITY =
   /^(CAP_)?(CHOWN|DAC_OVERRIDE|FSETID|FOWNER|MKNOD|NET_RAW|SETGID|SETUID|SETFCAP|SETPCAP|NET_BIND_SERVICE|SYS_CHROOT|KILL|AUDIT_WRITE)$/i
 
 /**

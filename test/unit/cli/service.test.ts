@@ -28,6 +28,7 @@ test('Essaim-only options can be set, changed and unset separately', async () =>
       shmSize: '64m',
       pid: 'host',
       ipc: 'private',
+      userns: 'host',
       device: ['/dev/full', '/dev/null:/dev/zip:r'],
       securityOpt: ['no-new-privileges'],
       placementStrategy: 'pack',

@@ -29,6 +29,7 @@ import {
   type Description,
 } from '../../ui/index.ts'
 import { Crash } from '../services/crash.tsx'
+import { Containment } from './containment.tsx'
 import { Diagram } from './diagram.tsx'
 import { ConnectDialog, Repository } from './git.tsx'
 import { createGraph } from './graph.ts'
@@ -37,6 +38,7 @@ import { Variables } from './variables.tsx'
 import './stacks.css'
 
 const PARENTS = [['Stacks', href('stacks')]] as const
+const OTHER_TABS = ['releases', 'git', 'containment', 'variables']
 const WORST_FIRST = ['danger', 'warning', 'busy'] as const
 
 function describeStack(services: readonly Service[], problems?: readonly Problem[]): Description {
@@ -166,6 +168,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
           '': 'Parts',
           releases: 'Releases',
           git: 'Git',
+          containment: 'Containment',
           ...(useMay('deployer', name) && { variables: 'Variables', deploy: 'Deploy' }),
         }}
       />
@@ -173,7 +176,8 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}
       {tab === 'variables' && <Variables stack={name} />}
-      {!showsReleases && tab !== 'git' && tab !== 'variables' && !deploys && <Loaded live={live}>{showParts}</Loaded>}
+      {tab === 'containment' && <Containment stack={name} />}
+      {!OTHER_TABS.includes(tab) && !deploys && <Loaded live={live}>{showParts}</Loaded>}
     </Page>
   )
 }

@@ -183,6 +183,7 @@ export class AssignmentBoard {
       case 'releaseContent':
       case 'releaseImages':
       case 'user':
+      case 'stackSettings':
       case 'stackVariables':
       case 'gitSource':
       case 'cluster':

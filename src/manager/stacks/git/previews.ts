@@ -65,6 +65,7 @@ export function removeSome(view: WriteView, stack: string): RemovalProgress {
   if (removals.progress === 'wrote' || networks.length > 0 || volumes.length > 0) return removals.progress
 
   if (view.get('stackVariables', stack) !== undefined) view.remove('stackVariables', stack)
+  if (view.get('stackSettings', stack) !== undefined) view.remove('stackSettings', stack)
   putStackAccount(view, stack, undefined)
   return 'gone'
 }

@@ -9,7 +9,7 @@ import type {
   OpenImageWork,
 } from '../../../../proto/gen/builds.ts'
 import type { BuildSpec, ImageBuild, ReleaseImages, StoredUser } from '../../../../proto/gen/objects.ts'
-import { ADMIN, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
+import { ADMIN, findBuildContainment, findDeployer, inStack, mayDeploy } from '../../../shared/access/index.ts'
 import { toUploadScope, usesContexts } from '../../../shared/base/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
 import {
@@ -80,6 +80,7 @@ function assignBuild(
     key,
     node,
     deployer,
+    containment: findBuildContainment(view, { stack, spec, service, isOfAdmin: deployer === undefined }),
     uploadScope: toUploadScope(stack, author),
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),

@@ -15,6 +15,7 @@ import type { Random } from '../../../shared/base/random.ts'
 import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
+import { containIfNew } from '../../stack-settings.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
@@ -256,6 +257,7 @@ function start(
     restored,
     notes: notes.slice(-MAX_NOTES / 2),
   }
+  if (origin === ReleaseOrigin.DEPLOY) containIfNew(view, stack)
   addRelease(view, release, content)
   if (request.git) parts.recordRelease?.(view, request.git, release, planned.shown.Warnings)
   if (steps.some(({ kind }) => kind === StepKind.DISTRIBUTE)) startImages(view, release, builds)

@@ -1,7 +1,7 @@
 /** Turns the spec of a service into a one-off task. Pure. */
 import { ContainerSpec, MountType, Task, TaskState, type TaskSpec } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { findTaskContainment, nameOf } from '../../../shared/access/index.ts'
 import { conflict } from '../../../shared/base/errors.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { containerOf } from '../../service-state.ts'
@@ -54,6 +54,7 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
     status: { state: TaskState.NEW, message: 'created', timestampMs: nowMs },
     // Viewers read logs, and the output may be a dump of the database.
     logDriver: { name: 'none' },
+    containment: findTaskContainment(view, model.spec),
     sharesDatabase: false,
     oneOff: { userId, seenAtMs: nowMs, fromRelease: model.service === undefined, isDependency },
   })

@@ -6,6 +6,7 @@
  * Clients import only types from this folder, so that they never load zod.
  */
 import { BACKUP_ROUTES } from './backups.ts'
+import { CONTAINMENT_ROUTES } from './containment.ts'
 import { DASHBOARD_ROUTES } from './dashboard.ts'
 import { FORECAST_ROUTES } from './forecast.ts'
 import { GIT_ROUTES } from './git.ts'
@@ -26,6 +27,7 @@ import { VOLUME_ROUTES } from './volumes.ts'
 
 export const OWN_ROUTES = {
   ...BACKUP_ROUTES,
+  ...CONTAINMENT_ROUTES,
   ...DASHBOARD_ROUTES,
   ...FORECAST_ROUTES,
   ...GIT_ROUTES,

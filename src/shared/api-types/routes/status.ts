@@ -22,6 +22,7 @@ export const ProblemKind = z.enum([
   'git-undeployed',
   'git-drift',
   'builder-missing',
+  'not-contained',
   'route-conflict',
   'proxy',
   'route-invalid',

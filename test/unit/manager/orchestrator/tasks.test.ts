@@ -22,6 +22,7 @@ const say = (steps: readonly StoreStep[]): string =>
 
 test('tasks are named after service, slot or node, and themselves', () => {
   const base = {
+    containment: undefined,
     service: service(),
     cluster: undefined,
     desiredState: RUNNING,

@@ -1,0 +1,26 @@
+/** Records which stacks are contained. `src/shared/access/containment.ts` says what follows from that. */
+import type { Service } from '../../proto/gen/objects.ts'
+import { CONTAINMENT_LEVEL } from '../shared/base/feature-level.ts'
+import { ownerOf } from '../shared/base/stack-labels.ts'
+import type { ReadView, WriteView } from './store/contract.ts'
+
+/** Includes the services that a deployer has created outside a stack file. */
+export function listOwnedServices(view: ReadView, stack: string): readonly Service[] {
+  return [...view.list('service')].filter(({ spec }) => ownerOf(spec?.annotations?.labels) === stack)
+}
+
+/**
+ * Applies the default: a stack without settings and services becomes contained. Releases call this, and so does each
+ * service that a deployer creates. An admin's Docker client does neither, so its stacks stay as in Docker.
+ */
+export function containIfNew(view: WriteView, stack: string): void {
+  if ((view.cluster()?.featureLevel ?? 0) < CONTAINMENT_LEVEL) return
+  const isNew = view.get('stackSettings', stack) === undefined && listOwnedServices(view, stack).length === 0
+  if (isNew) setContained(view, stack, true)
+}
+
+export function setContained(view: WriteView, stack: string, contained: boolean): void {
+  const stored = view.get('stackSettings', stack)
+  if (stored === undefined) view.create('stackSettings', { id: stack, meta: undefined, contained })
+  else view.update('stackSettings', { ...stored, contained })
+}

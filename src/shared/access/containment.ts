@@ -1,0 +1,114 @@
+/** Decides what separates the tasks and builds of a contained stack from their node. See docs/design/containment.md. */
+import { MountType, type BuildSpec, type Containment } from '../../../proto/gen/objects.ts'
+import type { ContainerSpec, Mount, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import { CONFINED_LABEL } from '../base/stack-labels.ts'
+import { DEFAULT_CAPABILITY } from '../service-spec/container.ts'
+import { stackAccountId } from './stack-grants.ts'
+import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
+
+type StoredObjects = Pick<WholeStore, 'get'>
+type TaskOrigin = Pick<ServiceSpec, 'annotations' | 'task'>
+
+export const isContained = (facts: StoredObjects, stack: string): boolean =>
+  facts.get('stackSettings', stack)?.contained === true
+
+/** Returns what holds for a stack's services unless their specs need more. Undefined if the stack is not contained. */
+function findStackContainment(facts: StoredObjects, stack: string): Containment | undefined {
+  if (!isContained(facts, stack)) return undefined
+  const account = facts.get('user', stackAccountId(stack))
+  const granted = account === undefined ? [] : grantsOf(account, 'Reach')
+  return {
+    stack,
+    ownIds: true,
+    blocksMetadata: !granted.includes('metadata'),
+    blocksNodePorts: !granted.includes('node-ports'),
+  }
+}
+
+/** Returns the value for `Task.containment`. */
+export function findTaskContainment(facts: StoredObjects, spec: TaskOrigin | undefined): Containment | undefined {
+  const ofStack = findStackContainment(facts, stackOwning({ spec }))
+  if (ofStack === undefined || spec === undefined) return undefined
+  const hasOwnNetwork = !usesHostNetwork(facts, spec.task)
+  return {
+    stack: ofStack.stack,
+    ownIds: findHostUse(facts, spec.task) === undefined,
+    blocksMetadata: ofStack.blocksMetadata && hasOwnNetwork,
+    blocksNodePorts: ofStack.blocksNodePorts && hasOwnNetwork && !hasAdminsGateway(spec),
+  }
+}
+
+interface StackBuild {
+  readonly stack: string
+  readonly spec: BuildSpec
+  /** The service for which the image is built. */
+  readonly service: ServiceSpec | undefined
+  readonly isOfAdmin: boolean
+}
+
+/** A build has none of its service's mounts and privileges. But an image with very high ids needs the host's in both. */
+export function findBuildContainment(facts: StoredObjects, build: StackBuild): Containment | undefined {
+  const ofStack = findStackContainment(facts, build.stack)
+  if (ofStack === undefined || !build.isOfAdmin) return ofStack
+  const runtime = build.service?.task?.runtime
+  const keepsHostIds = runtime?.$case === 'container' && runtime.value.usernsMode === 'host'
+  const namesGateway = build.spec.extraHosts.some((entry) => /[:=]host-gateway$/.test(entry))
+  return { ...ofStack, ownIds: !keepsHostIds, blocksNodePorts: ofStack.blocksNodePorts && !namesGateway }
+}
+
+export function namesHostGateway(task: TaskSpec | undefined): boolean {
+  return task?.runtime?.$case === 'container' && task.runtime.value.hosts.some((line) => /^host-gateway\s/.test(line))
+}
+
+/** Many files for development have this entry without using it. So a deployer may write it, but it then opens nothing. */
+const hasAdminsGateway = ({ annotations, task }: TaskOrigin): boolean =>
+  namesHostGateway(task) && !(CONFINED_LABEL in (annotations?.labels ?? {}))
+
+/** Keeps a deployer out of a service to which an admin has opened the nodes. @throws permission-denied `not-granted` */
+export function judgeHostGateway({ user, facts }: Deployer, spec: TaskOrigin): void {
+  const stack = stackOwning({ spec })
+  if (!hasAdminsGateway(spec) || findStackContainment(facts, stack)?.blocksNodePorts !== true) return
+  const advice = `an admin can allow it with "essaim stack grant ${stack} --reach node-ports"`
+  throw refusal(user, 'TaskTemplate.ContainerSpec.Hosts', 'use a service that reaches its node at host-gateway', {
+    advice,
+  })
+}
+
+/** Beyond the default ones, these capabilities do their work inside a user namespace. */
+const NAMESPACED_CAPABILITY = /^(CAP_)?(NET_ADMIN|NET_BROADCAST|SYS_PTRACE|IPC_OWNER)$/i
+
+/**
+ * Returns why a service needs the host's user ids, as a clause such as `is privileged`, or undefined. Each reason is
+ * something that a deployer may not set, or only with a grant. Viewers read the clause, so it quotes no path or option.
+ */
+export function findHostUse(facts: StoredObjects, task: TaskSpec | undefined): string | undefined {
+  if (task?.runtime?.$case !== 'container') return undefined
+  if (usesHostNetwork(facts, task)) return "uses the host's network"
+  const { devices = [], reservations } = task.resources ?? {}
+  if (devices.length > 0 || (reservations?.generic.length ?? 0) > 0) return 'reserves a device'
+  const container = task.runtime.value
+  return findHostSetting(container) ?? container.mounts.map(findHostMount).find((use) => use !== undefined)
+}
+
+const usesHostNetwork = (facts: StoredObjects, task: TaskSpec | undefined): boolean =>
+  task?.networks.some(({ target }) => facts.get('network', target)?.spec?.driver?.name === 'host') === true
+
+function findHostSetting(container: ContainerSpec): string | undefined {
+  if (container.usernsMode === 'host') return 'has userns_mode: host'
+  if (container.privileged) return 'is privileged'
+  if ([container.pidMode, container.ipcMode].some((mode) => /^(host$|container:)/.test(mode)))
+    return 'shares a PID or IPC namespace'
+  if (container.devices.length > 0) return 'uses a device'
+  if (Object.keys(container.sysctls).some((name) => !name.startsWith('net.'))) return 'sets a sysctl outside net.*'
+  const capability = container.capabilityAdd.find(
+    (name) => !DEFAULT_CAPABILITY.test(name) && !NAMESPACED_CAPABILITY.test(name),
+  )
+  return capability && `has the capability ${capability}`
+}
+
+function findHostMount({ type, volume }: Mount): string | undefined {
+  if (type === MountType.BIND) return 'mounts a host folder'
+  if (type !== MountType.VOLUME || volume === undefined) return undefined
+  if (!['', 'local', 'replicated'].includes(volume.driverName)) return 'mounts a volume of a plugin'
+  return 'device' in volume.driverOptions ? 'mounts a volume with a device, such as NFS' : undefined
+}

@@ -1,0 +1,33 @@
+/** Finds nodes that run tasks of contained stacks with less protection than these should have. */
+import type { Node, Task } from '../../../proto/gen/objects.ts'
+import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
+import type { StatusFacts } from './facts.ts'
+import { createFinding, toNodeSubject, type ProblemFinding } from './finding.ts'
+
+export function findContainmentProblems({ nodes, services }: StatusFacts): readonly ProblemFinding[] {
+  const newest = services.flatMap(({ slots }) => slots.flatMap(([task]) => (task?.containment ? [task] : [])))
+  return [...Map.groupBy(newest, ({ nodeId }) => nodeId)].flatMap(([nodeId, tasks]) => {
+    const node = nodes.get(nodeId)
+    return (node && findProblem(node, tasks)) ?? []
+  })
+}
+
+function findProblem(node: Node, tasks: readonly Task[]): ProblemFinding | undefined {
+  if (node.description === undefined) return undefined
+  const { featureLevel, userNamespaceProblem = '' } = node.description
+  const subject = toNodeSubject(node)
+  const id = `containment/${node.id}`
+  if (featureLevel < CONTAINMENT_LEVEL)
+    return createFinding('not-contained', id, {
+      subject,
+      message: `Node ${subject.name} does not contain stacks, because it runs an earlier version of Essaim`,
+      advice: 'Upgrade the node, and then drain it once, so that its tasks are replaced',
+    })
+  if (userNamespaceProblem === '' || !tasks.some(({ containment }) => containment?.ownIds)) return undefined
+  return createFinding('not-contained', id, {
+    subject,
+    message: `Node ${subject.name} runs contained stacks with the host's user ids`,
+    detail: userNamespaceProblem,
+    advice: 'The tasks work as in Docker. Run "essaim system check" on the node to see what it lacks',
+  })
+}

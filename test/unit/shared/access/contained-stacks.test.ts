@@ -1,0 +1,166 @@
+/** Which stacks are contained, and who can change that. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
+import { BuildSpec, ContainerSpec, MountType, NetworkSpec, TaskState } from '../../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
+import { findBuildContainment } from '../../../../src/shared/access/index.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { toRequest, toRollback, type ReleaseScene } from '../../../sim/release-scene.ts'
+import { Team, toChangedRequest, wantedBy } from './team.ts'
+
+type Settings = Parameters<typeof ContainerSpec.fromPartial>[0]
+
+const CONTAINED = { stack: 'shop', ownIds: true, blocksMetadata: true, blocksNodePorts: true }
+const REFUSED = { code: 'not-granted' }
+const SHOP = { services: { web: { image: 'app:1' } } }
+const NEXT = { services: { web: { image: 'app:2' } } }
+
+const withSettings = (settings: Settings) =>
+  toChangedRequest(SHOP, {}, (spec): ServiceSpec => {
+    const value = ContainerSpec.fromPartial({ ...spec.task?.runtime?.value, ...settings })
+    return { ...spec, task: { ...spec.task!, runtime: { $case: 'container', value } } }
+  })
+
+async function readRunning(scene: ReleaseScene) {
+  await scene.run(20_000)
+  const running = [...scene.view.list('task')].filter(({ desiredState }) => desiredState === TaskState.RUNNING)
+  return running.map(({ containment }) => containment)
+}
+
+async function createAsDockerDoes(scene: ReleaseScene): Promise<void> {
+  const annotations = { name: 'shop_default', labels: { [STACK_LABEL]: 'shop' } }
+  await scene.ask(ControlService.createNetwork, {
+    spec: NetworkSpec.create({ annotations, driver: { name: 'overlay' } }),
+  })
+  await scene.ask(ControlService.createService, { spec: wantedBy(toRequest(SHOP)).services[0]?.spec })
+}
+
+const contain = (scene: ReleaseScene, contained: boolean) =>
+  scene.ask(ControlService.setStackContainment, { stack: 'shop', contained })
+
+function grantReach(scene: ReleaseScene, ...values: string[]) {
+  const reference = 'stack:shop'
+  const version = scene.view.get('user', reference)?.meta?.version ?? 0
+  const grants = { Stacks: { values: ['shop'] }, Reach: { values } }
+  const spec = { annotations: { name: reference }, role: 'deployer', grants }
+  return scene.ask(ControlService.putUser, PutUserRequest.create({ reference, version, spec }))
+}
+
+const runCommand = (scene: ReleaseScene) =>
+  scene.ask<RunStatus>(
+    ControlService.createRun,
+    CreateRunRequest.create({ stack: 'shop', service: 'web', command: ['sh'] }),
+  )
+
+test("a release contains a new stack, with its commands and builds, also when Docker's client creates it again", async () => {
+  const { scene } = await Team.start()
+  await scene.plan(SHOP)
+  assert.equal(scene.view.count('stackSettings'), 0)
+  await scene.deploy(SHOP)
+  assert.deepEqual(await readRunning(scene), [CONTAINED])
+  const { taskId } = await runCommand(scene)
+  assert.deepEqual(scene.view.get('task', taskId)?.containment, CONTAINED)
+  const spec = BuildSpec.create({ extraHosts: ['host:host-gateway'] })
+  const ofBuild = (isOfAdmin: boolean) =>
+    findBuildContainment(scene.view, { stack: 'shop', spec, service: undefined, isOfAdmin })
+  assert.deepEqual([ofBuild(false), ofBuild(true)], [CONTAINED, { ...CONTAINED, blocksNodePorts: false }])
+
+  await scene.remove('shop_web')
+  await scene.ask(ControlService.createService, { spec: wantedBy(toRequest(SHOP)).services[0]?.spec })
+  assert.deepEqual(await readRunning(scene), [CONTAINED])
+})
+
+test("a deployer's first service contains its stack", async () => {
+  const team = await Team.start()
+  await team.as('mallory', createAsDockerDoes)
+  assert.deepEqual(await readRunning(team.scene), [CONTAINED])
+})
+
+test("a stack of an admin's Docker client is contained only by the command, which no rollback undoes", async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await createAsDockerDoes(scene)
+  await scene.run(30_000)
+  await team.as('mallory', () => scene.deploy(NEXT))
+  assert.deepEqual(await readRunning(scene), [undefined])
+  await contain(scene, true)
+  assert.deepEqual(await readRunning(scene), [CONTAINED])
+  const specVersion = scene.service('shop_web')?.specVersion ?? assert.fail()
+  await contain(scene, true)
+  assert.equal(scene.service('shop_web')?.specVersion, specVersion)
+
+  await team.as('mallory', () => scene.deploy(toRollback(1)))
+  assert.deepEqual([scene.imageOf('shop_web'), await readRunning(scene)], ['app:1', [CONTAINED]])
+  await assert.rejects(
+    team.as('mallory', () => contain(scene, false)),
+    { class: 'permission-denied' },
+  )
+  await contain(scene, false)
+  assert.deepEqual(await readRunning(scene), [undefined])
+})
+
+test('containment can be turned off before the first release, and not during one', async () => {
+  const { scene } = await Team.start()
+  await contain(scene, false)
+  await scene.begin(SHOP)
+  await assert.rejects(contain(scene, true), { code: 'release-in-progress' })
+  await assert.rejects(grantReach(scene, 'metadata'), { code: 'release-in-progress' })
+  assert.deepEqual(await readRunning(scene), [undefined])
+})
+
+test('granting and revoking a destination reaches the running tasks', async () => {
+  const { scene } = await Team.start()
+  await scene.deploy(SHOP)
+  await grantReach(scene, 'metadata')
+  assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksMetadata: false }])
+  await grantReach(scene, 'node-ports')
+  assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksNodePorts: false }])
+})
+
+const VOLUME = { type: MountType.VOLUME, source: 'shop_data', target: '/data' }
+const HOST_USES: Readonly<Record<string, Settings>> = {
+  'has userns_mode: host': { usernsMode: 'host' },
+  'is privileged': { privileged: true },
+  'shares a PID or IPC namespace': { pidMode: 'host' },
+  'uses a device': { devices: [{ pathOnHost: '/dev/fuse', pathInContainer: '/dev/fuse', cgroupPermissions: 'rw' }] },
+  'sets a sysctl outside net.*': { sysctls: { 'kernel.shmmax': '1' } },
+  'has the capability SYS_TIME': { capabilityAdd: ['NET_ADMIN', 'CHOWN', 'SYS_TIME'] },
+  'mounts a host folder': { mounts: [{ type: MountType.BIND, source: '/srv', target: '/srv' }] },
+  'mounts a volume of a plugin': { mounts: [{ ...VOLUME, volume: { driverName: 'sshfs' } }] },
+  'mounts a volume with a device, such as NFS': {
+    mounts: [{ ...VOLUME, volume: { driverOptions: { type: 'nfs', device: ':/a' } } }],
+  },
+}
+
+test("the plan says once why a service keeps the host's ids, and a deployer can choose none of the reasons", async () => {
+  const team = await Team.start()
+  const { scene } = team
+  for (const [reason, settings] of Object.entries(HOST_USES)) {
+    const { Warnings } = await scene.plan(withSettings(settings))
+    assert.ok(Warnings.includes(`shop_web keeps the host's user ids, because it ${reason}`), reason)
+    await assert.rejects(
+      team.as('mallory', () => scene.plan(withSettings(settings))),
+      REFUSED,
+      reason,
+    )
+  }
+  await scene.deploy(withSettings({ privileged: true }))
+  assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, ownIds: false }])
+  assert.deepEqual((await scene.plan(withSettings({ privileged: true }))).Warnings, [])
+})
+
+test("only an admin's host-gateway opens the nodes, and a deployer cannot run a command there", async () => {
+  const team = await Team.start()
+  const { scene } = team
+  const request = withSettings({ hosts: ['host-gateway host.docker.internal'] })
+  await scene.deploy(request)
+  assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksNodePorts: false }])
+  await assert.rejects(team.as('mallory', runCommand), /--reach node-ports/)
+
+  const { Warnings } = await team.as('mallory', () => scene.plan(request))
+  assert.match(Warnings.join(), /reaches only published ports at host-gateway/)
+  await team.as('mallory', () => scene.deploy(withSettings({ image: 'app:2', hosts: ['host-gateway a'] })))
+  assert.deepEqual(await readRunning(scene), [CONTAINED])
+})
