@@ -24,6 +24,15 @@ jobs:
       # The tests create namespaces, mounts and cgroups.
       - run: sudo env "PATH=$PATH" .ci/run
 
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: scripts/docs.sh
+
   pack-client:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
