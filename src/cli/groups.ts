@@ -1,5 +1,6 @@
 /** Maps each command to its module, so that `essaim ps` only loads the modules that it needs. */
 import type { CommandSpec, GroupSpec } from './command.ts'
+import { DAILY_COMMANDS } from './flags/daily-commands.ts'
 import type { Section } from './flags/usage.ts'
 
 export type Specs = readonly (CommandSpec | GroupSpec)[]
@@ -83,21 +84,6 @@ const CONTAINER = [
   'update',
   'wait',
 ] as const
-/** The commands that help lists first. */
-const COMMON = [
-  'run',
-  'exec',
-  'ps',
-  'build',
-  'pull',
-  'push',
-  'images',
-  'login',
-  'logout',
-  'search',
-  'version',
-  'info',
-] as const
 
 /** Maps the first word of a command line to its module. */
 export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
@@ -150,11 +136,11 @@ export async function sectionsOf(): Promise<readonly Section[]> {
   const specs = (await loadGroups([])).filter((spec) => !('hidden' in spec) || !spec.hidden)
   const byName = new Map(specs.map((spec) => [spec.name, spec]))
   const pick = (names: readonly string[]): Section['commands'] => names.flatMap((name) => byName.get(name) ?? [])
-  const titled = new Set<string>([...COMMON, ...MANAGEMENT, ...SWARM])
+  const titled = new Set<string>([...MANAGEMENT, ...SWARM])
   return [
-    { title: 'Common Commands', commands: pick(COMMON) },
-    { title: 'Management Commands', commands: pick(MANAGEMENT) },
+    { title: 'Daily Commands', commands: DAILY_COMMANDS },
     { title: 'Swarm Commands', commands: pick(SWARM) },
+    { title: 'Management Commands', commands: pick(MANAGEMENT) },
     { title: 'Commands', commands: pick([...byName.keys()].filter((name) => !titled.has(name)).sort()) },
   ]
 }

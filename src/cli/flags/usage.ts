@@ -1,5 +1,6 @@
 /** Writes the text of `--help` in Docker's layout. */
 import type { CommandSpec, GroupSpec, OptionSpec } from '../command.ts'
+import { DAILY_COMMANDS } from './daily-commands.ts'
 import { toFlag } from './index.ts'
 
 /** The width that Docker uses when the output is not a terminal. */
@@ -43,25 +44,34 @@ export function commandHelp(
     '',
     spec.help,
     ...(aliases.length > 1 ? ['', 'Aliases:', `  ${aliases.join(', ')}`] : []),
+    ...exampleLines(path),
     ...(options.length > 0 ? ['', 'Options:', optionTable(options, columns)] : []),
     '',
   ].join('\n')
 }
 
 export function groupHelp(path: string, spec: GroupSpec): string {
-  const program = path.split(' ', 1)[0] ?? ''
   const commands = spec.commands.filter((each) => !('hidden' in each) || !each.hidden)
   return [
     `Usage:  ${usageLine(path, spec)}`,
     '',
     spec.help,
+    ...exampleLines(path),
     '',
     'Commands:',
     commandTable(commands),
     '',
-    `Run '${program} ${spec.name} COMMAND --help' for more information on a command.`,
+    `Run '${path} COMMAND --help' for more information on a command.`,
     '',
   ].join('\n')
+}
+
+function exampleLines(path: string): readonly string[] {
+  const withoutProgram = path.slice(path.indexOf(' ') + 1)
+  const daily = DAILY_COMMANDS.find(({ name }) => name === withoutProgram)
+  if (daily === undefined) return []
+  const examples = Object.entries(daily.examples).map(([purpose, words]) => `  # ${purpose}\n  ${path} ${words}`.trimEnd())
+  return ['', 'Examples:', ...examples]
 }
 
 export interface Section {
@@ -95,7 +105,7 @@ export function programHelp(
 const NAME_WIDTH = 12
 
 function commandTable(commands: readonly { readonly name: string; readonly help: string }[]): string {
-  const width = Math.max(NAME_WIDTH, ...commands.map(({ name }) => name.length + 1))
+  const width = Math.max(NAME_WIDTH, ...commands.map(({ name }) => name.length + 2))
   return commands.map(({ name, help }) => `  ${name.padEnd(width)}${help.split('\n', 1)[0] ?? ''}`).join('\n')
 }
 
