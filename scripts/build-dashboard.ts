@@ -3,13 +3,14 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { build, type Metafile } from 'esbuild'
+import { listBundledPackages } from './bundled-packages.ts'
 import { NO_ZOD } from './no-zod.ts'
 
 const SOURCE = join(import.meta.dirname, '../dashboard')
 const MAIN = 'src/main.tsx'
 
 /** Writes every file compressed, as NAME.gz. The names of the assets contain a hash of their content. */
-export async function buildDashboard(target: string): Promise<void> {
+export async function buildDashboard(target: string): Promise<Metafile> {
   const { outputFiles, metafile } = await build({
     absWorkingDir: SOURCE,
     entryPoints: [MAIN, 'icon.svg'],
@@ -37,16 +38,16 @@ export async function buildDashboard(target: string): Promise<void> {
     if (!path.endsWith('.css') || tags.includes(basename(path))) write(basename(path), contents)
   write('index.html', readFileSync(join(SOURCE, 'index.html'), 'utf8').replace('<!-- assets -->', tags))
   write('licences.txt', formatLicences(metafile))
+  return metafile
 }
 
 /** The licences of the bundled packages, and that of the font, ask to be distributed with them. */
-function formatLicences({ inputs }: Metafile): string {
-  const folders = Object.keys(inputs).flatMap((path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? [])
-  const texts = [...new Set(folders)].sort().map((folder) => {
+function formatLicences(metafile: Metafile): string {
+  const texts = listBundledPackages(metafile).map((folder) => {
     const name = folder.replace(/^.*node_modules\//, '')
-    const file = readdirSync(join(SOURCE, folder)).find((each) => /^licen[cs]e/i.test(each))
+    const file = readdirSync(join(SOURCE, '..', folder)).find((each) => /^licen[cs]e/i.test(each))
     if (file === undefined) throw new Error(`the dashboard contains ${name}, which has no licence file`)
-    return `${name}\n\n${readFileSync(join(SOURCE, folder, file), 'utf8')}`
+    return `${name}\n\n${readFileSync(join(SOURCE, '..', folder, file), 'utf8')}`
   })
   return texts.join('\n\n')
 }

@@ -5,9 +5,10 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { build, type BuildOptions, type Plugin } from 'esbuild'
+import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { MANAGER_NODE_FLAGS } from '../src/daemon/manager/launch.ts'
 import { buildDashboard } from './build-dashboard.ts'
+import { listBundledPackages, type BundledPackages } from './bundled-packages.ts'
 import { NO_ZOD } from './no-zod.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -74,12 +75,18 @@ const shared: BuildOptions = {
   minifySyntax: true,
   logLevel: 'warning',
 }
-await Promise.all([buildDaemons(), buildClient(), buildDashboard(join(staged, 'dashboard'))]).catch(
+const [daemons, client, dashboard] = await Promise.all([buildDaemons(), buildClient(), buildDashboard(join(staged, 'dashboard'))]).catch(
   (error: unknown) => {
     rmSync(staged, { recursive: true, force: true })
     throw error
   },
 )
+const bundled: BundledPackages = {
+  daemons: listBundledPackages(daemons),
+  client: listBundledPackages(client),
+  dashboard: listBundledPackages(dashboard),
+}
+writeFileSync(join(staged, 'bundled.json'), `${JSON.stringify(bundled)}\n`)
 writeFileSync(join(staged, 'build.json'), `${JSON.stringify(buildFacts())}\n`)
 rmSync(dist, { recursive: true, force: true })
 renameSync(staged, dist)
@@ -87,9 +94,10 @@ warmClient()
 warmDaemons()
 console.log(`built dist/ in ${Math.round(performance.now() - started)} ms`)
 
-async function buildDaemons(): Promise<void> {
-  await build({
+async function buildDaemons(): Promise<Metafile> {
+  const { metafile } = await build({
     ...shared,
+    metafile: true,
     entryPoints: Object.entries(ENTRIES).map(([out, source]) => ({ in: source, out })),
     outdir: staged,
     splitting: true,
@@ -103,11 +111,13 @@ async function buildDaemons(): Promise<void> {
     },
     define: NO_WS_ADDONS,
   })
+  return metafile
 }
 
-async function buildClient(): Promise<void> {
-  await build({
+async function buildClient(): Promise<Metafile> {
+  const { metafile } = await build({
     ...shared,
+    metafile: true,
     entryPoints: [{ in: CLIENT, out: 'essaim-client' }],
     outdir: staged,
     format: 'cjs',
@@ -117,6 +127,7 @@ async function buildClient(): Promise<void> {
     define: { 'import.meta.dirname': '__dirname', ...NO_WS_ADDONS },
   })
   writeFileSync(join(staged, 'essaim.cjs'), CLIENT_ENTRY)
+  return metafile
 }
 
 /**

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `npm run release` builds the packages for amd64 and arm64, and adds them to a signed apt repository in a folder.
-# The folder also gets the client as an npm package.
+# The folder also gets the client as an npm package, bills of materials, and signed checksums.
 # docs/design/releasing.md describes the procedure.
 set -euo pipefail
 shopt -s nullglob
@@ -59,6 +59,7 @@ build_packages() {
   done
   sign --armor --output "$work/new/essaim.asc" --export
   $node deploy/package/client.ts --out "$work/new/client" ${url:+--repository "$url" --key "$work/new/essaim.asc"}
+  $node deploy/package/sbom.ts "$work/new/sbom"
 }
 
 # Writes apt's lists and the checksums, and signs them. Runs in the repository's folder.
@@ -76,7 +77,7 @@ write_lists() {
   done
   apt-ftparchive "${fields[@]}" release dists/stable >"$work/Release"
   sign --clearsign --output dists/stable/InRelease "$work/Release"
-  sha256sum pool/*.deb >SHA256SUMS
+  sha256sum pool/*.deb client/*.tgz sbom/*.json >SHA256SUMS
   sign --armor --detach-sign SHA256SUMS
   sign --armor --detach-sign "client/essaim-$version.tgz"
 }
@@ -84,13 +85,13 @@ write_lists() {
 # Takes over the packages of earlier releases. They are about to be signed again, so they must be the ones that were
 # signed before.
 keep_earlier_packages() {
-  local package packages=("$out"/pool/*.deb)
+  local file packages=("$out"/pool/*.deb)
   [ ${#packages[@]} -gt 0 ] || return 0
   [ ! -e "$out/pool/essaim_${version}_amd64.deb" ] || fail "$out has version $version already: a published package must not change"
-  sign --verify "$out/SHA256SUMS.asc" "$out/SHA256SUMS" 2>/dev/null || fail "$out/SHA256SUMS was not signed with this key"
-  for package in "${packages[@]}"; do cp --preserve=timestamps "$package" "$work/new/pool/"; done
-  (cd "$work/new" && sha256sum pool/*.deb | sort | cmp -s - <(sort "$out/SHA256SUMS")) ||
-    fail "the packages in $out/pool differ from $out/SHA256SUMS"
+  cp "$out/SHA256SUMS" "$work/earlier"
+  sign --verify "$out/SHA256SUMS.asc" "$work/earlier" 2>/dev/null || fail "$out/SHA256SUMS was not signed with this key"
+  while read -r _ file; do cp --preserve=timestamps "$out/$file" "$work/new/$file"; done <"$work/earlier"
+  (cd "$work/new" && sha256sum --check --quiet "$work/earlier") || fail "the files in $out differ from $out/SHA256SUMS"
 }
 
 [ -n "$key" ] || { usage >&2; fail 'ESSAIM_SIGNING_KEY is not set'; }
@@ -105,7 +106,7 @@ work=$(mktemp -d)
 trap 'gpgconf --homedir "$work/keys" --kill all; rm -rf "$work"' EXIT
 # A web server reads the files as another user.
 umask 022
-mkdir -p "$work/new/pool"
+mkdir -p "$work/new/"{pool,client,sbom}
 import_key
 keep_earlier_packages
 build_packages

@@ -21,8 +21,10 @@ const STRIP: Readonly<Record<Architecture, string>> = {
   arm64: 'aarch64-linux-gnu-strip',
 }
 
-interface Manifest {
+export interface Manifest {
+  readonly name: string
   readonly version: string
+  readonly license?: string
   readonly dependencies?: Readonly<Record<string, string>>
   readonly optionalDependencies?: Readonly<Record<string, string>>
 }
@@ -47,6 +49,12 @@ export function copyModules(root: string, target: string, architecture: Architec
   withPackage(root, `node-linux-${NODE_ARCH[architecture]}`, manifestOf(root, 'node').version, (folder) =>
     copyNode(folder, join(target, 'node'), architecture),
   )
+}
+
+/** Lists what `copyModules` copies. */
+export function listModules(root: string, architecture: Architecture): readonly Manifest[] {
+  const koffiBinary = { ...manifestOf(root, 'koffi'), name: `@koromix/koffi-linux-${NODE_ARCH[architecture]}` }
+  return [...closure(root, NATIVE), 'node'].map((name) => manifestOf(root, name)).concat(koffiBinary)
 }
 
 function closure(root: string, names: readonly string[]): ReadonlySet<string> {

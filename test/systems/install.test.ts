@@ -30,12 +30,28 @@ async function serveRelease(machine: DebianMachine): Promise<void> {
   await eventually('the web server', async () => (await machine.run(`curl -s ${ADDRESS}/essaim.asc || true`)) !== '')
 }
 
+test('the bill of materials of a package names the npm packages in its files, and those of the dashboard', () => {
+  const shell = (script: string): string => execFileSync('sh', ['-ec', script], { cwd: RELEASE, encoding: 'utf8' })
+  for (const architecture of ['amd64', 'arm64']) {
+    const file = `essaim_*_${architecture}.deb`
+    const { components } = JSON.parse(shell(`cat sbom/${file}.cdx.json`)) as { components: { name: string }[] }
+    const copied = shell(`dpkg-deb --contents pool/${file}`)
+    // esbuild begins each module with its path, as a comment.
+    const bundled = shell(`dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards '*/dist/*.js' | grep -a '^// node_modules/'`)
+    const found = new Set(`${copied}${bundled}`.match(/(?<=node_modules\/)(@[\w.-]+\/)?[\w.-]+(?=\/)/g))
+    assert.ok(found.has('level') && found.has('pino'))
+    const listed = new Set(components.map(({ name }) => name))
+    assert.deepEqual([...found.difference(listed)], [])
+    assert.ok(listed.has('preact') && !listed.has('eslint'))
+  }
+})
+
 test('the checksums of a release are signed, and each package has the programs of its architecture', () => {
   const script = `export GNUPGHOME=$(mktemp -d); trap 'rm -r $GNUPGHOME' EXIT
     gpg --dearmor <essaim.asc >$GNUPGHOME/key.gpg; gpgv --keyring $GNUPGHOME/key.gpg SHA256SUMS.asc SHA256SUMS
     sha256sum --check SHA256SUMS`
   const checked = execFileSync('sh', ['-ec', script], { cwd: RELEASE, encoding: 'utf8', stdio: 'pipe' })
-  assert.equal(checked.match(/: OK$/gm)?.length, 3)
+  assert.equal(checked.match(/: OK$/gm)?.length, 7)
   // Byte 18 of an ELF file names its processor.
   const processor = `--to-command='od -An -tu1 -j18 -N1; cat >/dev/null' --wildcards '*.node' '*/bin/node'`
   for (const [architecture, code] of Object.entries({ amd64: '62', arm64: '183' })) {
