@@ -75,12 +75,14 @@ const shared: BuildOptions = {
   minifySyntax: true,
   logLevel: 'warning',
 }
-const [daemons, client, dashboard] = await Promise.all([buildDaemons(), buildClient(), buildDashboard(join(staged, 'dashboard'))]).catch(
-  (error: unknown) => {
-    rmSync(staged, { recursive: true, force: true })
-    throw error
-  },
-)
+const [daemons, client, dashboard] = await Promise.all([
+  buildDaemons(),
+  buildClient(),
+  buildDashboard(join(staged, 'dashboard')),
+]).catch((error: unknown) => {
+  rmSync(staged, { recursive: true, force: true })
+  throw error
+})
 const bundled: BundledPackages = {
   daemons: listBundledPackages(daemons),
   client: listBundledPackages(client),

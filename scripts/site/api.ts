@@ -2,7 +2,18 @@
 import { parse } from 'yaml'
 import { toAnchor } from './markdown.ts'
 
-const LIMITS = ['format', 'contentEncoding', 'default', 'minimum', 'maximum', 'minLength', 'maxLength', 'minItems', 'maxItems', 'pattern'] as const
+const LIMITS = [
+  'format',
+  'contentEncoding',
+  'default',
+  'minimum',
+  'maximum',
+  'minLength',
+  'maxLength',
+  'minItems',
+  'maxItems',
+  'pattern',
+] as const
 
 type ByName<T> = Readonly<Record<string, T>>
 
@@ -119,7 +130,8 @@ function listFields(schema: Schema, path = ''): readonly Field[] {
   const { anyOf, items, properties, additionalProperties, required } = schema
   if (anyOf !== undefined) return anyOf.flatMap((each) => listFields(each, path))
   if (items !== undefined) return listFields(items, `${path}[]`)
-  if (properties === undefined) return typeof additionalProperties === 'object' ? listFields(additionalProperties, `${path}.*`) : []
+  if (properties === undefined)
+    return typeof additionalProperties === 'object' ? listFields(additionalProperties, `${path}.*`) : []
   return Object.entries(properties).flatMap(([key, field]) => {
     const name = path === '' ? key : `${path}.${key}`
     return [{ name, schema: field, required: required?.includes(key) }, ...listFields(field, name)]

@@ -34,7 +34,10 @@ export function createPages(): Pages {
   const pages = new Map(formatApiPages(read(OPENAPI)))
   for (const source of SOURCES) {
     const text = read(source)
-    pages.set(toSitePath(source), text.replaceAll(LOCAL_TARGET, (target) => toSiteTarget(source, target)))
+    pages.set(
+      toSitePath(source),
+      text.replaceAll(LOCAL_TARGET, (target) => toSiteTarget(source, target)),
+    )
     for (const { path } of listTargets(source, text))
       if (toSitePath(path) === `${path}.md`) pages.set(toSitePath(path), formatFilePage(path))
   }

@@ -33,7 +33,13 @@ export default defineConfig({
     ],
     sidebar,
     outline: [2, 3],
-    search: { provider: 'local', options: { detailedView: true, miniSearch: { searchOptions: { boostDocument: (id) => (id.includes('/guides/') ? 2 : 1) } } } },
+    search: {
+      provider: 'local',
+      options: {
+        detailedView: true,
+        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes('/guides/') ? 2 : 1) } },
+      },
+    },
   },
 })
 

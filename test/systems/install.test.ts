@@ -37,7 +37,9 @@ test('the bill of materials of a package names the npm packages in its files, an
     const { components } = JSON.parse(shell(`cat sbom/${file}.cdx.json`)) as { components: { name: string }[] }
     const copied = shell(`dpkg-deb --contents pool/${file}`)
     // esbuild begins each module with its path, as a comment.
-    const bundled = shell(`dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards '*/dist/*.js' | grep -a '^// node_modules/'`)
+    const bundled = shell(
+      `dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards '*/dist/*.js' | grep -a '^// node_modules/'`,
+    )
     const found = new Set(`${copied}${bundled}`.match(/(?<=node_modules\/)(@[\w.-]+\/)?[\w.-]+(?=\/)/g))
     assert.ok(found.has('level') && found.has('pino'))
     const listed = new Set(components.map(({ name }) => name))

@@ -68,7 +68,10 @@ export const DAILY_COMMANDS: readonly DailyCommand[] = [
   {
     name: 'port-forward',
     help: 'Reach the port of a service from this machine',
-    examples: { 'Reach the database at localhost:5432': 'shop_db 5432', 'Use another local port': 'shop_db 15432:5432' },
+    examples: {
+      'Reach the database at localhost:5432': 'shop_db 5432',
+      'Use another local port': 'shop_db 15432:5432',
+    },
   },
   {
     name: 'stack history',

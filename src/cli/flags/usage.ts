@@ -70,7 +70,9 @@ function exampleLines(path: string): readonly string[] {
   const withoutProgram = path.slice(path.indexOf(' ') + 1)
   const daily = DAILY_COMMANDS.find(({ name }) => name === withoutProgram)
   if (daily === undefined) return []
-  const examples = Object.entries(daily.examples).map(([purpose, words]) => `  # ${purpose}\n  ${path} ${words}`.trimEnd())
+  const examples = Object.entries(daily.examples).map(([purpose, words]) =>
+    `  # ${purpose}\n  ${path} ${words}`.trimEnd(),
+  )
   return ['', 'Examples:', ...examples]
 }
 
