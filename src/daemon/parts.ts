@@ -9,7 +9,6 @@ import { createBuilder } from '../engine/build/index.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
-import { remappingOf } from './config/part-settings.ts'
 import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
@@ -68,7 +67,6 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const { dataRoot } = configuration
   const eventLog = new EventLog(basics, join(dataRoot, 'events'))
   const bus = createEventBus(clock, eventLog)
-  const remapping = remappingOf(configuration)
   const devices = new DeviceCatalog(configuration.cdiFolders)
   const plugins = local.createPlugins(basics, {
     bus,
@@ -80,7 +78,6 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const plane = local.createPlane(basics, { plugins })
   const volumes = local.createVolumes(basics, { plugins })
   const { images, snapshots, steps } = local.createImageStores(basics, {
-    remapping,
     usersOf: (imageId) => [
       ...engine.imageUsers(imageId),
       ...builder.usersOf(imageId),
@@ -90,7 +87,6 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const attachments = cluster.createAttachments(basics, { node, engine: () => engine })
   const engine = local.createEngine(basics, {
     machine,
-    remapping,
     images,
     snapshots,
     volumes,
@@ -115,7 +111,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const proxy = cluster.createProxy(basics, { node, engine, plane, images, describe })
 
   const events = { eventLog, bus }
-  const containers = { remapping, devices, plugins, plane, volumes, images, attachments, engine }
+  const containers = { devices, plugins, plane, volumes, images, attachments, engine }
   return { machine, node, describe, ...events, ...containers, builder, buildkit, collection, disk, proxy }
 }
 
@@ -206,11 +202,11 @@ function createFeatures(basics: Basics, parts: MemberParts) {
 }
 
 function listStages(basics: Basics, parts: AllParts, api: NodePart): Stages {
-  const { eventLog, remapping, plugins, plane, images, volumes, disk, builder, buildkit } = parts
+  const { eventLog, plugins, plane, images, volumes, disk, builder, buildkit } = parts
   const { peers, replicator, proxy, features } = parts
   return [
     [eventLog, local.forwardEvents(parts)],
-    [{ start: () => remapping?.start() }, { start: () => plugins.managed.start() }],
+    [{ start: () => plugins.managed.start() }],
     [plane, images, volumes, { stop: () => peers.stop() }],
     [{ stop: (options) => plugins.stop(options) }, replicator],
     [local.enginePart(basics, parts)],

@@ -6,7 +6,7 @@ import type { DeviceCatalog } from '../runtime/cdi/index.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 import type { SnapshotService } from '../runtime/layers/contract.ts'
 import type { UlimitRequest } from '../runtime/spec/index.ts'
-import type { Remapping } from '../runtime/userns/index.ts'
+import type { IdRanges } from '../runtime/userns/index.ts'
 import type { VolumeService } from '../runtime/volume/contract.ts'
 import type { TaskLog } from './contract.ts'
 
@@ -64,8 +64,8 @@ export interface EngineOptions {
   keepLog?(log: TaskLog, file: string): Promise<void>
   /** If absent, the node is never in a cluster. */
   readonly clusterNetworks?: ClusterNetworks
-  /** Set by `--userns-remap`. If absent, root in a container is root on the host. */
-  readonly remapping?: Remapping
+  /** Set by `--userns-remap`. They are for all containers without the namespace of a stack. */
+  readonly remappedIds?: IdRanges | undefined
   readonly clock: Clock
   readonly logger: Logger
   /** Paths of the OCI runtimes, by name. Default: crun and runc. */

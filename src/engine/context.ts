@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
-import { Remapping } from '../runtime/userns/index.ts'
+import type { UserNamespaces } from '../runtime/userns/index.ts'
 import type { CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import { DEFAULT_CGROUP_PARENT, type EngineAction, type EngineOptions } from './components.ts'
 import type { Container } from './container.ts'
@@ -20,6 +20,7 @@ export interface EngineContext {
   readonly exits: ExitWatch
   readonly cgroups: Cgroups
   readonly leaving: CgroupLeaving
+  readonly userNamespaces: UserNamespaces
   readonly kernel: KernelFeatures
   readonly runtimes: readonly OciRuntime[]
   /** @throws invalid-argument `unknown-runtime` */
@@ -38,22 +39,6 @@ export function logPath(context: EngineContext, id: string): string {
 export function cgroupOf(context: EngineContext, container: Container): string {
   const parent = container.facts.hostConfig.CgroupParent || context.options.cgroupParent || DEFAULT_CGROUP_PARENT
   return join('/', parent, container.id)
-}
-
-/**
- * Returns how a container's user and group ids map to those of the host, or undefined if they are the same. A running
- * container keeps the remapping with which it started, even if the daemon's settings have changed.
- */
-export function remappingOf({ options }: EngineContext, container: Container): Remapping | undefined {
-  if (!container.running) return container.facts.hostConfig.UsernsMode === 'host' ? undefined : options.remapping
-  const ids = container.progress.remapped
-  return ids && new Remapping({ dataRoot: options.dataRoot, ...ids })
-}
-
-/** Returns a function that converts a host path to the one the container must use. They differ with id remapping. */
-export function hostPathMapper(context: EngineContext, container: Container): (path: string) => string {
-  const remapping = remappingOf(context, container)
-  return (path) => remapping?.mapped(path) ?? path
 }
 
 /** Returns the time in nanoseconds since the epoch, rounded to a microsecond. */

@@ -23,6 +23,7 @@ import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
+import type { HeldRemapping } from '../runtime/userns/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
 
 /** Filters of the Engine API. An object must match every key, and matches a key if it has one of its values. */
@@ -160,6 +161,11 @@ export interface CreateOptions {
    * Its files are not synced until `keep` turns it into a normal container. It gets none of its image's volumes.
    */
   readonly temporary?: boolean
+  /**
+   * The stack whose user namespace the container joins, unless the node has a `userNamespaceProblem`. The binds of a
+   * temporary container then get the stack's owners, so they must not be folders of the host.
+   */
+  readonly userNamespace?: string | undefined
 }
 
 /** The part of `inspect` that is available without any lookup. */
@@ -191,6 +197,14 @@ export interface ContainerEngine
 export interface EngineProcess {
   /** Returns runtimes that keep their state in `stateRoot`. Works before `start` and after `stop`. */
   host(stateRoot: string): ContainerHost
+  /** Returns why stacks get no user namespaces on this node, or ''. `start` finds that out. */
+  userNamespaceProblem(): string
+  /**
+   * Returns the remapping of containers that are created with this `userNamespace`, and keeps it the same meanwhile.
+   *
+   * @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap`
+   */
+  holdRemapping(userNamespace: string | undefined): Promise<HeldRemapping>
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
   start(): Promise<void>
   /** Stops the engine. The containers keep running. */

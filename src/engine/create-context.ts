@@ -3,6 +3,7 @@ import { basename, join } from 'node:path'
 import { invalidArgument } from '../shared/base/errors.ts'
 import { adoptLeftControllers, CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import { planLog } from '../runtime/log/index.ts'
+import { UserNamespaces } from '../runtime/userns/index.ts'
 import {
   DEFAULT_CGROUP_PARENT,
   DEFAULT_CONMON,
@@ -16,6 +17,7 @@ import { EventHub } from './event-hub.ts'
 import { FormerFolders } from './files/former-folders.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
 import { RecordStore } from './record.ts'
+import { listNamespaceUsers } from './user-namespaces.ts'
 
 /** @param onExit is called when conmon reports the end of a container */
 export function createContext(options: EngineOptions, onExit: (id: string, exitCode: number) => void): EngineContext {
@@ -33,9 +35,12 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
       new OciRuntime(path, conmon, join(execRoot, 'runtime'), leaving, clock),
     ]),
   )
+  const directory = new ContainerDirectory()
+  const listUsers = () => listNamespaceUsers(directory.all())
   return {
     options,
-    directory: new ContainerDirectory(),
+    directory,
+    userNamespaces: new UserNamespaces({ dataRoot, execRoot, sharedIds: options.remappedIds, listUsers }),
     records: new RecordStore(dataRoot, logger),
     formerFolders: new FormerFolders(dataRoot, logger),
     events: new EventHub(clock),

@@ -21,7 +21,7 @@ import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../s
 import type { OciDescriptor } from '../shared/api-types/images.ts'
 import type { Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
-import type { IdRange } from '../runtime/userns/index.ts'
+import type { IdRanges } from '../runtime/userns/index.ts'
 import { spreadSubfolders } from '../runtime/layers/index.ts'
 import type { DatabaseUse } from '../shared/service-spec/databases.ts'
 
@@ -69,6 +69,8 @@ export interface ContainerFacts {
   readonly mounts: readonly MountRecord[]
   /** The next start of the daemon removes a temporary container, even if it is running. Builds use these. */
   temporary?: boolean
+  /** The stack whose user namespace it has. */
+  readonly userNamespace?: string | undefined
   readonly task?: {
     readonly taskId: string
     readonly serviceId: string
@@ -96,7 +98,7 @@ export interface ContainerProgress {
   restartCount: number
   stoppedByUser: boolean
   /** Host ids that the current run uses. Absent if its root is root on the host. */
-  remapped?: { readonly uids: IdRange; readonly gids: IdRange }
+  remapped?: IdRanges
   /**
    * Host folders that the container could write to, but that are not the `source` of one of its mounts: the real path
    * of a source with symbolic links, or the `device` of a volume. See `files/host-sources.ts`.

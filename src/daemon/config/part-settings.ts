@@ -6,7 +6,7 @@ import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
 import type { Configuration } from './configuration.ts'
-import { accountOf, DEFAULT_ACCOUNT, freeRange, Remapping, subordinateIds } from '../../runtime/userns/index.ts'
+import { accountOf, DEFAULT_ACCOUNT, freeRange, subordinateIds, type IdRanges } from '../../runtime/userns/index.ts'
 
 /** @throws invalid-argument `configuration` */
 export function checkDefaultRuntime(configuration: Configuration, runtimes: ReadonlyMap<string, unknown>): void {
@@ -94,7 +94,7 @@ function seccompProfile(setting: string): string {
  * does.
  * @throws invalid-argument `configuration`; failed-precondition `no-remap-account`
  */
-export function remappingOf({ usernsRemap, dataRoot }: Configuration): Remapping | undefined {
+export function findRemappedIds({ usernsRemap }: Configuration): IdRanges | undefined {
   if (usernsRemap === '') return undefined
   const account = accountOf(usernsRemap, readOrEmpty('/etc/passwd'))
   if (account === DEFAULT_ACCOUNT) ensureDefaultAccount()
@@ -103,7 +103,7 @@ export function remappingOf({ usernsRemap, dataRoot }: Configuration): Remapping
     subuid: readOrEmpty('/etc/subuid'),
     subgid: readOrEmpty('/etc/subgid'),
   }
-  return new Remapping({ dataRoot, ...subordinateIds(account, texts) })
+  return subordinateIds(account, texts)
 }
 
 function readOrEmpty(file: string): string {

@@ -9,9 +9,8 @@ import { createNetworkPlane, type NetworkPlane } from '../../overlay/index.ts'
 import { volumePlugins, withNetworkPlugins } from '../../engine/plugins/index.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import { createImages } from '../../runtime/image/index.ts'
-import type { Remapping } from '../../runtime/userns/index.ts'
 import { Volumes } from '../../runtime/volume/index.ts'
-import { engineSettings, networkSettings, registryOptions } from '../config/part-settings.ts'
+import { engineSettings, findRemappedIds, networkSettings, registryOptions } from '../config/part-settings.ts'
 import { DiskCollection } from '../disk/collection.ts'
 import { registerSpareImages } from '../disk/spare-images.ts'
 import { DiskWatch, diskSpace } from '../disk/watch.ts'
@@ -75,7 +74,7 @@ export function createPlane({ configuration, clock, logger }: Basics, needs: { p
 
 export function createImageStores(
   basics: Basics,
-  { remapping, usersOf }: { remapping: Remapping | undefined } & Pick<Parameters<typeof createImages>[0], 'usersOf'>,
+  { usersOf }: Pick<Parameters<typeof createImages>[0], 'usersOf'>,
 ): ImageStores {
   return createImages({
     dataRoot: basics.configuration.dataRoot,
@@ -84,13 +83,11 @@ export function createImageStores(
     usersOf,
     registry: registryOptions(basics),
     trustedRoot: basics.configuration.sigstoreTrustedRoot,
-    ...(remapping && { place: (path: string) => remapping.mapped(path) }),
   })
 }
 
 interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
   readonly machine: MachineFacts
-  readonly remapping: Remapping | undefined
   readonly volumes: Volumes
   readonly plane: NetworkPlane
   readonly devices: DeviceCatalog
@@ -102,7 +99,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
 
 export function createEngine(
   basics: Basics,
-  { machine, remapping, attachments, ...needs }: EngineNeeds,
+  { machine, attachments, ...needs }: EngineNeeds,
 ): ContainerEngine {
   const { configuration, clock, logger } = basics
   return createContainerEngine({
@@ -110,7 +107,7 @@ export function createEngine(
     dataRoot: configuration.dataRoot,
     execRoot: configuration.execRoot,
     clusterNetworks: attachments,
-    ...(remapping && { remapping }),
+    remappedIds: findRemappedIds(configuration),
     clock,
     logger: logger.child({ part: 'engine' }),
     runtimes: Object.fromEntries(machine.runtimes),

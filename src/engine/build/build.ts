@@ -52,7 +52,8 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   toPlatform(request.platform)
   const tags = request.tags.map((tag) => parseTag(tag))
   const openUrl: BuildParts['openUrl'] = (...download) => services.library.openUrl(...download)
-  const parts = { ...services, ...run, openUrl }
+  using held = await services.engine.holdRemapping(request.confinement?.userNamespace)
+  const parts = { ...services, ...run, openUrl, remapping: held.remapping }
   using opened = new DisposableStack()
   const contexts = opened.adopt(new ContextFolders(parts, join(scratch, 'context')), (each) => each.close())
   const dockerfile = readDockerfile(await contexts.open(), request.dockerfile)
@@ -323,11 +324,11 @@ class Build {
       return folder
     }
     const { imageId } = await this.#source(origin, running)
-    const { images } = this.#parts
-    const remapped = forContainer && images.remapped
+    const { images, remapping } = this.#parts
+    const remapped = forContainer && remapping !== undefined
     const key = remapped ? `${imageId} for containers` : imageId
     const tree =
-      this.#trees.get(key) ?? (remapped ? images.openForContainer(imageId) : images.openImage(imageId, false))
+      this.#trees.get(key) ?? (remapped ? images.openForContainer(imageId, remapping) : images.openImage(imageId, false))
     this.#trees.set(key, tree)
     return (await tree).folder
   }

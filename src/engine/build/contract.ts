@@ -58,6 +58,8 @@ export interface BuildRequest {
 export interface BuildConfinement {
   /** Steps and cache mounts are shared only with builds of the same scope. */
   readonly scope: string
+  /** The stack in whose user namespace the commands run. */
+  readonly userNamespace?: string | undefined
   /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
   readonly onlyPublicDownloads: boolean
   /** Returns an image that the Dockerfile names, instead of the node's image of that name. */

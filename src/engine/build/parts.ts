@@ -5,6 +5,7 @@ import type { ContainerEngine } from '../contract.ts'
 import type { BuildImages } from '../../runtime/image/build-steps.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
+import type { Remapping } from '../../runtime/userns/index.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { BuildReporter } from './reporter.ts'
 import type { BuildRequest } from './contract.ts'
@@ -24,6 +25,8 @@ export interface BuildParts extends BuildServices {
   /** Ids of images that must not be removed during the build. */
   readonly holds: Set<string>
   readonly openUrl: ImageService['openUrl']
+  /** Undefined if the commands run with the host's ids. */
+  readonly remapping: Remapping | undefined
 }
 
 /** What a stage needs from its build. */

@@ -110,7 +110,7 @@ async function agentMount(
 
 async function prepare(
   requested: RunMount,
-  { request, images, caches, treeOf, signal }: StageParts,
+  { request, images, caches, treeOf, remapping, signal }: StageParts,
   releases: (() => void)[],
 ): Promise<Mount> {
   const { type, target } = requested
@@ -132,7 +132,7 @@ async function prepare(
   if (requested.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }
   // Changes go to a temporary layer, which is discarded.
   const isFolder = lstatSync(source).isDirectory()
-  const over = await images.openOver(isFolder ? source : dirname(source))
+  const over = await images.openOver(isFolder ? source : dirname(source), remapping)
   releases.push(() => over.close())
   return { Type: 'bind', Source: isFolder ? over.folder : join(over.folder, basename(source)), Target: target }
 }

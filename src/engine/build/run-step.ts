@@ -71,6 +71,7 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
         imageId,
         container,
         hostname,
+        userNamespace: request.confinement?.userNamespace,
         command: script === undefined ? command : scriptCommand(script, scope.config),
         env: [
           ...values,

@@ -11,6 +11,7 @@ export interface RunRequest {
   readonly env: readonly string[]
   readonly secretEnv: readonly string[]
   readonly hostname: string
+  readonly userNamespace: string | undefined
   readonly container: Partial<HostConfig>
   readonly mounts: readonly Mount[]
   readonly memoryFiles: readonly MemoryFile[]
@@ -57,6 +58,7 @@ export async function runCommand<T>(
     temporary: true,
     memoryFiles: request.memoryFiles,
     secretEnv: request.secretEnv,
+    userNamespace: request.userNamespace,
     request: {
       // A container in the network of another one has that one's name.
       Hostname: request.container.NetworkMode?.startsWith('container:') === true ? '' : request.hostname,

@@ -29,6 +29,7 @@ import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from 
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
 import { securityOptions } from '../lifecycle/spec-input.ts'
+import { grantNamespace } from '../user-namespaces.ts'
 import { validateAppArmor, validateContainer, validateProcessors, validateRemapped } from './validate.ts'
 import { abandonVolumes, adoptVolumes } from '../files/volumes.ts'
 
@@ -64,7 +65,7 @@ async function createFromImage(
   const { request } = options
   const complete = withDefaults(context, id, request, image)
   const warnings = [
-    ...check(context, complete, options.task !== undefined),
+    ...check(context, complete, options),
     ...(options.platform ? [] : platformWarnings(image, context.kernel.architecture)),
   ]
   const name = options.name ? context.directory.reserve(options.name, id) : reserveGeneratedName(context, id)
@@ -123,13 +124,14 @@ function withDefaults(
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
-function check(context: EngineContext, complete: CompleteRequest, ofTask: boolean): readonly string[] {
+function check(context: EngineContext, complete: CompleteRequest, options: CreateOptions): readonly string[] {
+  const ofTask = options.task !== undefined
   const { config, hostConfig } = complete
   if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
   validateContainer(config, hostConfig)
   validateProcessors(hostConfig, context.kernel)
   validateAppArmor(hostConfig, context.kernel)
-  if (context.options.remapping !== undefined) validateRemapped(hostConfig)
+  if (context.options.remappedIds !== undefined || options.userNamespace !== undefined) validateRemapped(hostConfig)
   context.runtime(hostConfig.Runtime)
   if (
     !hasRecursiveReadOnly(context.kernel) &&
@@ -239,6 +241,7 @@ async function build(
         hostConfig: complete.hostConfig,
         endpoints: complete.endpoints,
         mounts,
+        userNamespace: grantNamespace(context, options.userNamespace, mounts),
         ...(options.temporary === true ? { temporary: true } : {}),
         ...(options.task
           ? {

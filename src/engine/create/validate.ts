@@ -96,7 +96,7 @@ export function validateResources(resources: Resources): void {
 }
 
 /**
- * With `--userns-remap`, refuses host namespaces and privileged mode unless the request sets `--userns=host`.
+ * In a user namespace, refuses host namespaces and privileged mode unless the request sets `--userns=host`.
  * @throws invalid-argument `bad-container`
  */
 export function validateRemapped({ UsernsMode, Privileged, NetworkMode, PidMode, IpcMode }: HostConfig): void {

@@ -5,7 +5,8 @@ import { runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
 import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
-import { remappingOf, type EngineContext } from '../context.ts'
+import type { EngineContext } from '../context.ts'
+import { hostIdsOf } from '../user-namespaces.ts'
 import { holdView, type HeldView } from './files-view.ts'
 import { accountsOf } from './running-root.ts'
 
@@ -27,8 +28,7 @@ function createJob(
   { container, reference, path, signal }: Copy,
   { view, mayHang, linkRules }: HeldView,
 ) {
-  const remapping = remappingOf(context, container)
-  const ids = remapping && { uids: remapping.uids, gids: remapping.gids }
+  const ids = hostIdsOf(context, container)
   return {
     request: { view, path, reference, ids, linkRules },
     options: { mayHang, clock: context.options.clock, signal },

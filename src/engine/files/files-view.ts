@@ -6,7 +6,8 @@ import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
-import { hostPathMapper, type EngineContext } from '../context.ts'
+import type { EngineContext } from '../context.ts'
+import { hostIdsOf, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { findHostSource } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
@@ -77,11 +78,12 @@ async function stoppedView(
     return { view: { root: keep(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
   const { imageId, subpath, destination: base } = mount
   const part = { subpath, resolve: RESOLVE_BENEATH, base, path: posix.join('/', path.slice(base.length)) }
+  const mapping = acquired.use(await openMapping(context, container))
   if (imageId !== undefined) {
-    const image = { containerId: container.id, imageId, place: hostPathMapper(context, container) }
+    const image = { containerId: container.id, imageId, place: mapping.layers }
     return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }
   }
-  const root = await mountSource(context, container, mount)
+  const root = await mountSource(context, container, mount, mapping)
   const found = mount.kind === 'bind' ? await findHostSource(context, container, root, mount) : undefined
   const exposed = found?.part
   const folder = exposed ? { root: exposed.root, subpath: exposed.path, resolve: RESOLVE_NO_SYMLINKS } : { root }
@@ -107,15 +109,16 @@ function releaseView({ options }: EngineContext, container: Container): void {
 async function mountRootfs(context: EngineContext, container: Container): Promise<string> {
   const { snapshots } = context.options
   const rootfs = await snapshots.prepareRootfs(container.id, container.facts.imageId)
-  snapshots.mountRootfs(rootfs, hostPathMapper(context, container))
+  using mapping = await openMapping(context, container)
+  snapshots.mountRootfs(rootfs, mapping.layers)
   return rootfs.merged
 }
 
-async function mountSource(context: EngineContext, container: Container, mount: MountRecord): Promise<string> {
+async function mountSource(context: EngineContext, container: Container, mount: MountRecord, mapping: ContainerMapping): Promise<string> {
   const { name, source, subpath, destination } = mount
   if (name === undefined) return source
   const { volumes } = context.options
-  const place = hostPathMapper(context, container)
+  const place = mapping.volume(name)
   const volume = place(
     await volumes.mount(name, container.id, (device) => findHostSource(context, container, device, mount)),
   )
@@ -126,6 +129,7 @@ async function mountSource(context: EngineContext, container: Container, mount: 
       rootfs: await mountRootfs(context, container),
       destination,
       place,
+      ids: hostIdsOf(context, container),
       isReadOnly: !mount.rw,
     })
   return volume

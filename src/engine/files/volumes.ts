@@ -17,6 +17,7 @@ import type { MemoryFile } from '../contract.ts'
 import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
+import { leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
 import { noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
@@ -89,11 +90,6 @@ function findOwnerProblem(volume: Volume, { driver, driverOptions, labels = {} }
     : undefined
 }
 
-/** Returns whether a volume can be any folder of the host, or a share on another machine. */
-function leadsOutside(driver: string | undefined, options: Volume['Options'] | undefined): boolean {
-  return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
-}
-
 /** A deployer's stack must not find another's volume under a name that it expects to be its own, nor the reverse. */
 function isOfAnotherOwner(stored: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>>): boolean {
   const isOfDeployer = OWNER_LABEL in stored || OWNER_LABEL in wanted
@@ -122,7 +118,7 @@ export function releaseVolumes(volumes: VolumeService, containerId: string, moun
 interface MountContext {
   /** The mounted root file system of the container. */
   readonly rootfs: Rootfs
-  readonly remapping: Remapping | undefined
+  readonly mapping: ContainerMapping
   readonly parts: VolumeParts
   readonly findHostSource: (source: string, mount: MountRecord) => Promise<BindSource>
   readonly snapshots: SnapshotService
@@ -138,18 +134,17 @@ export async function mountSources(
   container: Container,
   context: MountContext,
 ): Promise<readonly PlannedMount[]> {
-  const { remapping } = context
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
     // Temporary containers run build steps. A Dockerfile decides the destination and content of their bind mounts.
     const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
     if (isUntrusted) refuseSystemFolder(context.rootfs.merged, mount.destination)
-    const { source, isFolder } = await sourceOf(volumes, container, mount, context)
-    sources.set(mount.destination, mount.subpath === undefined && mount.kind !== 'bind' ? source : mount.source)
+    const { source, isFolder, unmapped = source } = await sourceOf(volumes, container, mount, context)
+    sources.set(mount.destination, mount.subpath === undefined && mount.kind !== 'bind' ? unmapped : mount.source)
     planned.push({
       kind: mount.kind,
-      source: remapping?.mapped(source) ?? source,
+      source,
       destination: mount.destination,
       readOnly: !mount.rw,
       ...(mount.propagation ? { propagation: mount.propagation } : {}),
@@ -171,23 +166,30 @@ export function fillsVolume(container: Container, { noCopy }: MountRecord): bool
   return !noCopy && container.progress.startedNs === ''
 }
 
+interface MountSource {
+  /** The path for the OCI runtime. It may end with the launch. */
+  readonly source: string
+  readonly isFolder: boolean
+  /** The lasting path of a whole volume. */
+  readonly unmapped?: string
+}
+
 async function sourceOf(
   volumes: VolumeService,
   container: Container,
   mount: MountRecord,
   context: MountContext,
-): Promise<{ readonly source: string; readonly isFolder: boolean }> {
-  const { remapping, parts, snapshots, clock } = context
+): Promise<MountSource> {
+  const { mapping, parts, snapshots, clock } = context
   const rootfs = context.rootfs.merged
   const { name, imageId, subpath, destination } = mount
-  const place = (path: string): string => remapping?.mapped(path) ?? path
-  const partOf = async (root: string, path: string): ReturnType<typeof sourceOf> => {
+  const partOf = async (root: string, path: string): Promise<MountSource> => {
     const source = await parts.mount(root, path, { resolve: RESOLVE_BENEATH })
     return { source, isFolder: (await kindOf(source, clock)) === 'folder' }
   }
   if (mount.kind === 'tmpfs') return { source: '', isFolder: false }
   if (imageId !== undefined) {
-    const image = { containerId: container.id, imageId, place }
+    const image = { containerId: container.id, imageId, place: mapping.layers }
     return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
   }
   if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
@@ -196,6 +198,7 @@ async function sourceOf(
   volumes.refer(name, container.id)
   const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
+  const place = mapping.volume(name)
   const copies = fillsVolume(container, mount)
   if (copies || (subpath !== undefined && mount.rw && container.progress.startedNs === ''))
     await volumes.copyUp({
@@ -205,9 +208,11 @@ async function sourceOf(
       destination,
       copies,
       isReadOnly: !mount.rw,
-      ...(remapping && { place }),
+      place,
+      ids: container.progress.remapped,
     })
-  return subpath === undefined ? { source: path, isFolder: true } : await partOf(place(path), subpath)
+  if (subpath !== undefined) return await partOf(place(path), subpath)
+  return { source: place(path), isFolder: true, unmapped: path }
 }
 
 /**
@@ -218,22 +223,22 @@ async function hostSource(
   container: Container,
   mount: MountRecord,
   context: MountContext,
-): ReturnType<typeof sourceOf> {
-  const { remapping, clock, parts } = context
+): Promise<MountSource> {
+  const { mapping, clock, parts } = context
   const { source, propagation } = mount
   const { kind, part } = await context.findHostSource(source, mount)
   if (kind === 'missing') {
     if (requiresSource(container.facts.hostConfig, mount)) throw missingSource(source)
-    const owner = remapping?.owner({ uid: 0, gid: 0 })
+    const owner = mapping.remapping?.owner({ uid: 0, gid: 0 })
     const options = { mayHang: mayHang(source), clock }
     await (part
       ? runFileJob('makePart', { ...part, owner }, options)
       : runFileJob('makeFolder', { path: source, owner }, options))
   }
   const isFolder = kind !== 'other'
-  if (part === undefined) return { source, isFolder }
+  if (part === undefined) return { source: mapping.bind(source), isFolder }
   const options = { propagates: /shared|slave/.test(propagation), resolve: RESOLVE_NO_SYMLINKS }
-  return { source: await parts.mount(remapping?.mapped(part.root) ?? part.root, part.path, options), isFolder }
+  return { source: await parts.mount(mapping.bind(part.root), part.path, options), isFolder }
 }
 
 export async function unmountSources(volumes: VolumeService, container: Container): Promise<void> {

@@ -5,17 +5,19 @@ import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
 import { identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
+import type { Rootfs } from '../../runtime/layers/contract.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
-import { buildSpec } from '../../runtime/spec/index.ts'
+import { buildSpec, type PlannedMount } from '../../runtime/spec/index.ts'
 import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, logPath, nowNs, hostPathMapper, remappingOf, type EngineContext } from '../context.ts'
+import { bundleFolder, logPath, nowNs, type EngineContext } from '../context.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import { findHostSource } from '../files/host-sources.ts'
 import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { memoryMounts, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
+import { openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -56,10 +58,14 @@ export class ContainerLauncher {
     if (existsSync(bundle)) await rm(bundle, { recursive: true, force: true })
     mkdirSync(bundle, { recursive: true, mode: 0o700 })
     exits.discard(container.id)
+    using mapping = await openMapping(this.#context, container)
+    const { remapping } = mapping
+    if (remapping) progress.remapped = { uids: remapping.uids, gids: remapping.gids }
+    else delete progress.remapped
     // Released in reverse order if the start fails.
     await using acquired = new AsyncDisposableStack()
     // Start with the network, which takes longest. The root file system is prepared meanwhile.
-    const network = prepareNetwork(this.#context, container)
+    const network = prepareNetwork(this.#context, container, remapping)
     // It may fail before it is awaited below, which would be an unhandled rejection.
     network.catch(() => undefined)
     // If the start fails, wait for the network first: it cannot be released before it is complete.
@@ -67,29 +73,14 @@ export class ContainerLauncher {
       await Promise.allSettled([network])
     })
     const rootfs = await options.snapshots.prepareRootfs(container.id, facts.imageId)
-    const remapping = remappingOf(this.#context, container)
-    remapping?.openWay(rootfs.merged)
-    if (remapping) progress.remapped = { uids: remapping.uids, gids: remapping.gids }
-    else delete progress.remapped
-    await options.snapshots.mountRootfsLater(rootfs, hostPathMapper(this.#context, container), facts.temporary)
-    if (facts.config.WorkingDir !== '' && facts.config.WorkingDir !== '/')
-      makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
     using parts = new VolumeParts(options, container.id)
-    const mounts = [
-      ...(await mountSources(options.volumes, container, {
-        rootfs,
-        remapping,
-        parts,
-        findHostSource: (source, mount) => findHostSource(this.#context, container, source, mount),
-        snapshots: options.snapshots,
-        clock: options.clock,
-      })),
-      ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
-    ]
+    const mounts = await this.#mountFiles(container, rootfs, mapping, parts)
     using _admitted = await this.#databases.admit(container, mounts)
     const sandbox = await network
     await options.beforeStart?.(container.id)
-    const prepared = prepareRun(this.#context, container, rootfs.merged, sandbox, mounts)
+    using exposed = remapping?.exposeRoot(container.id, rootfs.merged)
+    const root = exposed?.path ?? rootfs.merged
+    const prepared = prepareRun(this.#context, container, sandbox, { rootfs: root, mounts, remapping })
     const spec = withSecretEnv(await this.#spec(container, prepared), container.secretEnv, options.execRoot)
     await refuseSharedMountPoints(this.#context, container, runtime, spec)
     const logTarget = await this.#forwarding.prepare(container)
@@ -116,6 +107,25 @@ export class ContainerLauncher {
     await runtime.start(container.id)
     this.#health.begin(container)
     events.container(container, 'start')
+  }
+
+  /** Mounts the root file system, and returns what the runtime has to mount in it. */
+  async #mountFiles(container: Container, rootfs: Rootfs, mapping: ContainerMapping, parts: VolumeParts): Promise<readonly PlannedMount[]> {
+    const { snapshots, volumes, clock } = this.#context.options
+    const { config, temporary } = container.facts
+    await snapshots.mountRootfsLater(rootfs, mapping.layers, temporary)
+    if (config.WorkingDir !== '' && config.WorkingDir !== '/')
+      makeWorkingFolder(rootfs.merged, config.WorkingDir, mapping.remapping?.owner(ROOT))
+    const sources = await mountSources(volumes, container, {
+      rootfs,
+      mapping,
+      parts,
+      findHostSource: (source, mount) => findHostSource(this.#context, container, source, mount),
+      snapshots,
+      clock,
+    })
+    const memory = join(bundleFolder(this.#context, container.id), 'memory')
+    return [...sources, ...memoryMounts(memory, container.memoryFiles, mapping.remapping)]
   }
 
   #createRequest(container: Container, bundle: string, spec: OciSpec): CreateRequest {

@@ -2,13 +2,13 @@
 import { chownSync, copyFileSync, existsSync, linkSync } from 'node:fs'
 import { join } from 'node:path'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
-import type { PlannedMount } from '../../runtime/spec/index.ts'
 import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
+import type { Remapping } from '../../runtime/userns/index.ts'
 import type { SandboxState } from '../../overlay/contract.ts'
 import { attachAll } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, remappingOf, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 import { hostFilePaths, removeHostFile, writeHostFiles } from '../network/host-files.ts'
 import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
@@ -25,11 +25,10 @@ export function makeWorkingFolder(rootfs: string, path: string, owner: Owner | u
   }
 }
 
-export async function prepareNetwork(context: EngineContext, container: Container): Promise<SandboxState | undefined> {
+export async function prepareNetwork(context: EngineContext, container: Container, remapping: Remapping | undefined): Promise<SandboxState | undefined> {
   if (networkKind(container) !== 'sandbox') return undefined
   const { options } = context
   await attachAll(options, container)
-  const remapping = remappingOf(context, container)
   const sandbox = await options.plane.createSandbox({
     ...sandboxRequest(container, options.plane, options.dns ?? NO_DNS),
     ...(remapping && { userNamespace: remapping.namespacePath }),
@@ -43,9 +42,8 @@ export async function prepareNetwork(context: EngineContext, container: Containe
 export function prepareRun(
   context: EngineContext,
   container: Container,
-  rootfs: string,
   sandbox: SandboxState | undefined,
-  mounts: readonly PlannedMount[],
+  { rootfs, mounts, remapping }: Pick<Prepared, 'rootfs' | 'mounts' | 'remapping'>,
 ): Prepared {
   const { options } = context
   const { hostConfig } = container.facts
@@ -53,9 +51,11 @@ export function prepareRun(
   const hostFiles = hostFilePaths(context.records.folder(container.id))
   const shared =
     kind === 'shared' ? findRunning(context, hostConfig.NetworkMode.slice('container:'.length), 'network') : undefined
+  // In a network that another user namespace owns, crun would silently mount the host's /sys.
+  if (shared && remapping && shared.facts.userNamespace !== container.facts.userNamespace)
+    throw conflict('other-user-namespace', `container ${shared.id} has another user namespace`, { hint: '--userns=host' })
   if (shared) shareHostFiles(context, container, shared)
   else writeHostFiles(context, container, sandbox)
-  const remapping = remappingOf(context, container)
   if (remapping && !shared)
     for (const path of [hostFiles.hosts, hostFiles.hostname, hostFiles.resolvConf])
       chownSync(path, remapping.uids.first, remapping.gids.first)

@@ -69,6 +69,7 @@ function removeOrphanedFolders(context: EngineContext, known: ReadonlySet<string
   const root = join(context.options.execRoot, 'containers')
   for (const id of readFolders(root)) {
     if (known.has(id)) continue
+    context.userNamespaces.release(id)
     detachMount(join(root, id, 'memory'))
     detachMount(join(root, id, 'shm'))
     rmSync(join(root, id), { recursive: true, force: true })

@@ -35,6 +35,7 @@ export async function releaseRun(
   // threads delete files.
   const network = networkKind(container) === 'sandbox' ? releaseNetwork(context, container) : Promise.resolve()
   const removal = cgroups.remove(cgroupOf(context, container), options.clock)
+  context.userNamespaces.release(id)
   const unmounted = options.snapshots.unmountRootfs(id)
   if (container.memoryFiles.length > 0 || existsSync(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
   if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))

@@ -67,6 +67,8 @@ export interface Prepared {
 export function specInput(container: Container, prepared: Prepared): SpecInput {
   const { config, hostConfig } = container.facts
   const user = resolveUser(config.User, hostConfig.GroupAdd ?? [], withRoot(prepared.rootfs, readAccounts))
+  // The runtime would only say "Invalid argument" about an id beyond the range.
+  for (const gid of [user.gid, ...user.additionalGids]) prepared.remapping?.owner({ uid: user.uid, gid })
   const command = [container.facts.path, ...container.facts.args]
   const init =
     (hostConfig.Init ?? prepared.defaults.init) &&

@@ -1,10 +1,12 @@
 /** Reads and writes the files of containers. */
-import { remappingOf, timed } from '../context.ts'
+import { ownerInside } from '../../runtime/userns/index.ts'
+import { timed } from '../context.ts'
 import type { ContainerFiles } from '../contract.ts'
 import { getArchive, putArchive, statArchive } from '../files/archive.ts'
 import { findContainerData } from '../files/container-data.ts'
 import { findStrayData } from '../files/stray-data.ts'
 import type { EngineParts } from '../parts.ts'
+import { hostIdsOf } from '../user-namespaces.ts'
 
 export function createContainerFiles({ context, get }: EngineParts): ContainerFiles {
   return {
@@ -23,7 +25,8 @@ export function createContainerFiles({ context, get }: EngineParts): ContainerFi
     exportFilesystem(reference) {
       const container = get(reference)
       context.events.container(container, 'export')
-      return context.options.snapshots.exportTar(container.id, remappingOf(context, container)?.ownerInside)
+      const ids = hostIdsOf(context, container)
+      return context.options.snapshots.exportTar(container.id, ids && ((owner) => ownerInside(owner, ids)))
     },
 
     async changes(reference) {

@@ -10,6 +10,7 @@ import { EndWatch } from '../lifecycle/end-watch.ts'
 import { MemoryReserve } from '../lifecycle/memory-reserve.ts'
 import { recover } from '../lifecycle/recovery.ts'
 import type { EngineParts } from '../parts.ts'
+import { grantNamespace } from '../user-namespaces.ts'
 
 /**
  * Interval for checking log sizes and processes. conmon does not report the size of logs, and cannot report the end of
@@ -33,6 +34,9 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
         cgroupParent: join('/', options.cgroupParent ?? DEFAULT_CGROUP_PARENT),
       }
     },
+
+    userNamespaceProblem: () => context.userNamespaces.problem,
+    holdRemapping: (stack) => context.userNamespaces.hold(grantNamespace(context, stack, [])),
 
     async start() {
       if (isStarted) return
@@ -68,7 +72,9 @@ async function prepareMachine(context: EngineContext): Promise<void> {
   mkdirSync(join(execRoot, 'exits'), { recursive: true, mode: 0o700 })
   context.records.start()
   await context.formerFolders.start()
-  await Promise.all(context.runtimes.map((runtime) => runtime.prepare(logger)))
+  await Promise.all([context.userNamespaces.start(), ...context.runtimes.map((runtime) => runtime.prepare(logger))])
+  const { problem } = context.userNamespaces
+  if (problem !== '') logger.info({ reason: problem }, 'stacks get no user namespaces on this node')
   context.leaving.start()
 }
 

@@ -17,7 +17,7 @@ import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
 import { sha256Digest } from '../layers/chain.ts'
-import type { MapFolder } from '../layers/contract.ts'
+import type { Remapping } from '../userns/index.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -65,32 +65,24 @@ export interface BuildImages {
   /** Returns the steps that are kept as build cache. */
   steps(): readonly BuildCacheRecord[]
   pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
-  /**
-   * Whether containers use another user namespace. Root in a container is then not the host's root, and containers need
-   * their own mounts of an image.
-   */
-  readonly remapped: boolean
   /** Opens an image's files for this process. An empty id opens an empty tree. */
   openImage(imageId: string, writable: boolean): Promise<ImageTree>
-  /** Opens an image's files for a read-only mount in a container. */
-  openForContainer(imageId: string): Promise<ImageTree>
+  /** Opens an image's files for a read-only mount in a container that has a user namespace. */
+  openForContainer(imageId: string, remapping: Remapping): Promise<ImageTree>
   /**
    * Opens a folder for a mount in a container. The container's writes are stored separately and do not change the
    * folder.
    */
-  openOver(folder: string): Promise<ImageTree>
+  openOver(folder: string, remapping: Remapping | undefined): Promise<ImageTree>
 }
 
 export class BuildSteps implements BuildImages {
   readonly #store: ImageStore
   readonly #usersOf: (imageId: string) => readonly ImageUser[]
-  readonly #place: MapFolder | undefined
 
-  /** @param place where containers find a path, if their path differs from the host's */
-  constructor(store: ImageStore, usersOf: (imageId: string) => readonly ImageUser[], place: MapFolder | undefined) {
+  constructor(store: ImageStore, usersOf: (imageId: string) => readonly ImageUser[]) {
     this.#store = store
     this.#usersOf = usersOf
-    this.#place = place
   }
 
   steps(): readonly BuildCacheRecord[] {
@@ -167,16 +159,14 @@ export class BuildSteps implements BuildImages {
     return openImageTree(this.#store, imageId, writable)
   }
 
-  get remapped(): boolean {
-    return this.#place !== undefined
+  async openForContainer(imageId: string, remapping: Remapping): Promise<ImageTree> {
+    using mapped = remapping.mapFolders()
+    return await openImageTree(this.#store, imageId, false, mapped.place)
   }
 
-  openForContainer(imageId: string): Promise<ImageTree> {
-    return openImageTree(this.#store, imageId, false, this.#place)
-  }
-
-  openOver(folder: string): Promise<ImageTree> {
-    return openTree(this.#store, [folder], true, this.#place)
+  async openOver(folder: string, remapping: Remapping | undefined): Promise<ImageTree> {
+    using mapped = remapping?.mapFolders()
+    return await openTree(this.#store, [folder], true, mapped?.place)
   }
 }
 

@@ -15,7 +15,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { RegistryConnections } from '../registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS, checkRegistryOptions, type RegistryOptions } from '../registry/endpoints.ts'
 import { RegistryTransfers } from '../registry/transfers.ts'
-import type { MapFolder, SnapshotService } from '../layers/contract.ts'
+import type { SnapshotService } from '../layers/contract.ts'
 import { LayerStore } from '../layers/layer-store.ts'
 import { Snapshots } from '../layers/snapshots.ts'
 import { BuildSteps, type BuildImages } from './build-steps.ts'
@@ -38,8 +38,6 @@ export interface ImageOptions {
   readonly logger: Logger
   /** Returns the containers, running or stopped, that were created from an image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
-  /** Where containers find a path, if their path differs from the host's (`--userns-remap`). */
-  readonly place?: MapFolder
   /** Read again for each use: the insecure registries and mirrors may change. */
   readonly registry?: RegistryOptions
   /** `--sigstore-trusted-root`. Without it, signatures are checked with Sigstore's public trust root. */
@@ -85,5 +83,5 @@ export function createImages(options: ImageOptions): {
     logger,
     usersOf: options.usersOf,
   })
-  return { images, snapshots, steps: new BuildSteps(store, options.usersOf, options.place) }
+  return { images, snapshots, steps: new BuildSteps(store, options.usersOf) }
 }

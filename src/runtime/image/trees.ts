@@ -24,7 +24,7 @@ const SAME_PATH: MapFolder = (path) => path
  * Mounts the files of an image.
  *
  * @param imageId id of the image; '' for an empty tree
- * @param place converts a host path to the path with remapped file owners (`--userns-remap`)
+ * @param place converts a host path to the path with remapped file owners
  * @throws not-found `no-such-image`; failed-precondition `overlay-mount-failed`
  */
 export async function openImageTree(
@@ -78,6 +78,7 @@ export async function openTree(
   ]
   for (const each of [upper, work, folder, empty]) await mkdir(each, { mode: 0o755 })
   try {
+    const base = place(layers.root)
     // Layers have relative paths, and no attributes for the root.
     if (lower[0]?.startsWith('/') === true) await copyAccess(place(lower[0]), place(upper))
     // The kernel needs at least one lower folder, and two for a read-only mount.
@@ -86,7 +87,7 @@ export async function openTree(
       .map((each) => (each.startsWith('/') ? place(each) : each))
     mountOverlay({
       lower: all,
-      base: place(layers.root),
+      base,
       ...(writable ? { writable: { upper: place(upper), work: place(work), isVolatile: true } } : {}),
       target: folder,
     })

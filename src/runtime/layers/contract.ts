@@ -22,7 +22,10 @@ export interface Rootfs {
   readonly merged: string
 }
 
-/** Converts a host path to the path at which containers see it with remapped file owners (`--userns-remap`). */
+/**
+ * Converts a host path to one with the file owners of a user namespace. Convert a folder before the paths below it, so
+ * that they are in one mount.
+ */
 export type MapFolder = (path: string) => string
 
 /** The upper folder of an overlayfs. */

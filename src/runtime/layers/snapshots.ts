@@ -175,9 +175,10 @@ export class Snapshots implements SnapshotService {
 
   mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapFolder): void {
     if (isMountPoint(merged)) return
+    const base = place(this.#layers.root)
     // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
     const lower = [...this.#lowerLinks(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
-    mountOverlay({ lower, base: place(this.#layers.root), target: merged })
+    mountOverlay({ lower, base, target: merged })
   }
 
   async unmountRootfs(containerId: string): Promise<void> {

@@ -1,3 +1,22 @@
-/** Runs containers in a user namespace, where their root user has no privileges on the host. See remapping.ts. */
-export { Remapping } from './remapping.ts'
-export { accountOf, DEFAULT_ACCOUNT, freeRange, subordinateIds, type IdRange } from './subordinate-ids.ts'
+/**
+ * Runs containers in user namespaces, where their root user has no rights on the host (docs/design/user-namespaces.md).
+ *
+ * Promises: on the disk, files always have the owners that containers see. Two stacks never have the same host ids at
+ * the same time.
+ *
+ * Callers: start `UserNamespaces` after the images and volumes, and dispose of each `MappedFolders`.
+ */
+export { createUserNamespace, mountWithOwners } from './kernel.ts'
+export type { MappedFolders } from './mounts.ts'
+export { UserNamespaces, type HeldRemapping, type NamespaceUser } from './namespaces.ts'
+export type { Remapping } from './remapping.ts'
+export {
+  accountOf,
+  DEFAULT_ACCOUNT,
+  freeRange,
+  ownerInside,
+  ownerOnHost,
+  subordinateIds,
+  type IdRange,
+  type IdRanges,
+} from './subordinate-ids.ts'

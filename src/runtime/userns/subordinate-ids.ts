@@ -70,13 +70,19 @@ export function subordinateIds(account: string, { passwd, subuid, subgid }: Acco
   return { uids: rangeIn('/etc/subuid', subuid), gids: rangeIn('/etc/subgid', subgid) }
 }
 
+/** Returns all ranges in the text of /etc/subuid or /etc/subgid. */
+export function parseRanges(text: string): readonly IdRange[] {
+  return text
+    .split('\n')
+    .map((line) => line.split(':'))
+    .map(([, first, count]) => ({ first: Number(first), count: Number(count) }))
+    .filter(({ first, count }) => Number.isInteger(first + count))
+}
+
 /** Returns a range after all assigned ids, for an account that has none. */
 export function freeRange(...texts: readonly string[]): IdRange {
-  const ends = texts
-    .flatMap((text) => text.split('\n'))
-    .map((line) => line.split(':'))
-    .map(([, first, count]) => Number(first) + Number(count))
-  return { first: Math.max(100_000, ...ends.filter((end) => Number.isInteger(end))), count: LEAST_IDS + 1 }
+  const ends = texts.flatMap(parseRanges).map(({ first, count }) => first + count)
+  return { first: Math.max(100_000, ...ends), count: LEAST_IDS + 1 }
 }
 
 /** The kernel shows ids that are not mapped as this one. */
@@ -98,11 +104,13 @@ export function ownerOnHost({ uid, gid }: Owner, { uids, gids }: IdRanges): Owne
   return { uid: hostId(uid, uids), gid: hostId(gid, gids) }
 }
 
+const ADVICE = 'use a lower id, or let an admin set "userns_mode: host" or --userns=host'
+
 function hostId(id: number, { first, count }: IdRange): number {
   if (id >= count)
     throw invalidArgument(
       'id-not-mapped',
-      `Container ID ${id} cannot be mapped to a host ID: with --userns-remap there are ${count}`,
+      `Container ID ${id} cannot be mapped to a host ID: the user namespace has the ids 0 to ${count - 1}; ` + ADVICE,
     )
   return first + id
 }

@@ -1,0 +1,83 @@
+/** Decides which user namespace a container has, and which of its mounts get that namespace's owners. */
+import { mayHang } from '../runtime/file-jobs/index.ts'
+import type { MapFolder } from '../runtime/layers/contract.ts'
+import type { IdRanges, NamespaceUser, Remapping } from '../runtime/userns/index.ts'
+import type { Volume } from '../shared/api-types/volumes.ts'
+import type { Container } from './container.ts'
+import type { EngineContext } from './context.ts'
+import type { MountRecord } from './record.ts'
+
+/** Returns whether a volume can be any folder of the host, or a share on another machine. */
+export function leadsOutside(driver: string | undefined, options: Volume['Options'] | undefined): boolean {
+  return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
+}
+
+function isOutsideVolume({ options }: EngineContext, name: string): boolean {
+  const { Driver, Options } = options.volumes.inspect(name)
+  return leadsOutside(Driver, Options)
+}
+
+/** Returns the stack whose namespace a new container or a build gets on this node, if it asks for that of `stack`. */
+export function grantNamespace(
+  context: EngineContext,
+  stack: string | undefined,
+  mounts: readonly MountRecord[],
+): string | undefined {
+  if (stack === undefined || context.userNamespaces.problem !== '') return undefined
+  // The managers cannot see what an external volume is. Only an admin can create such a volume, or grant it to a stack.
+  const outside = mounts.find(({ name }) => name !== undefined && isOutsideVolume(context, name))
+  if (outside === undefined) return stack
+  const facts = { stack, volume: outside.name }
+  context.options.logger.info(facts, "task keeps the host's user ids, because its volume has a device or a plugin")
+  return undefined
+}
+
+export function listNamespaceUsers(containers: readonly Container[]): readonly NamespaceUser[] {
+  return containers.flatMap(({ facts: { userNamespace: stack }, progress, running }) =>
+    stack === undefined ? [] : { stack, ids: running ? progress.remapped?.uids : undefined },
+  )
+}
+
+const optsOut = ({ facts }: Container): boolean =>
+  facts.userNamespace === undefined && facts.hostConfig.UsernsMode === 'host'
+
+/**
+ * Returns the host ids of a container, or undefined if its ids are the host's. A running container keeps the ids with
+ * which it started, even if the daemon's settings have changed.
+ */
+export function hostIdsOf({ userNamespaces }: EngineContext, container: Container): IdRanges | undefined {
+  if (container.running) return container.progress.remapped
+  return optsOut(container) ? undefined : userNamespaces.idsOf(container.facts.userNamespace)
+}
+
+/** Converts the paths of a container's files to paths that have its host ids. They are valid until this is disposed of. */
+export interface ContainerMapping extends Disposable {
+  /** Undefined if the container has the host's ids. All paths then stay the same. */
+  readonly remapping: Remapping | undefined
+  readonly layers: MapFolder
+  readonly bind: MapFolder
+  volume(name: string): MapFolder
+}
+
+const SAME_PATH: MapFolder = (path) => path
+
+/** @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap` */
+export async function openMapping(context: EngineContext, container: Container): Promise<ContainerMapping> {
+  const opened = new DisposableStack()
+  const held = optsOut(container) ? undefined : await context.userNamespaces.hold(container.facts.userNamespace)
+  const remapping = opened.use(held)?.remapping
+  const place = opened.use(remapping?.mapFolders())?.place ?? SAME_PATH
+  return {
+    remapping,
+    layers: place,
+    bind: (path) => (remapping && isDaemonFolder(context, container, path) ? place(path) : path),
+    volume: (name) => (remapping && !isOutsideVolume(context, name) ? place : SAME_PATH),
+    [Symbol.dispose]: () => opened.dispose(),
+  }
+}
+
+/** Builds, restore tests and database upgrades bind folders of essaimd. Folders of the host are never mapped. */
+function isDaemonFolder({ options }: EngineContext, { facts }: Container, path: string): boolean {
+  if (facts.userNamespace !== undefined) return facts.temporary === true
+  return path.startsWith(`${options.dataRoot}/`) && !mayHang(path)
+}

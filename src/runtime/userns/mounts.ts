@@ -1,0 +1,116 @@
+/**
+ * Makes the short-lived mounts below the exec root that a container in a user namespace is put together from. Overlays
+ * and the OCI runtime take their own copies of these mounts.
+ *
+ * Nothing here deletes recursively, because the files in a mount belong to the user.
+ */
+import {
+  chmodSync,
+  chownSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  rmdirSync,
+  statfsSync,
+  statSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
+import { failedPrecondition, messageOf, unlessErrno } from '../../shared/base/errors.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import { detachMount, mountFilesystem } from '../container/index.ts'
+import { MS_BIND } from '../layers/linux/syscalls.ts'
+import { mountWithOwners } from './kernel.ts'
+
+/** Source: statfs(2). */
+const OVERLAYFS_MAGIC = 0x794c7630
+
+/** Only the host's root may enter: in these mounts, a stack's root owns the layers of all images. */
+const mappedFolder = (execRoot: string): string => join(execRoot, 'mapped')
+const rootsFolder = (execRoot: string): string => join(execRoot, 'roots')
+
+/** Creates the folders, and removes the mapped mounts that a killed process has left. */
+export function prepareMountFolders(execRoot: string): void {
+  const mapped = mappedFolder(execRoot)
+  mkdirSync(mapped, { recursive: true, mode: 0o700 })
+  for (const name of readdirSync(mapped)) removeMountPoint(join(mapped, name))
+  mkdirSync(rootsFolder(execRoot), { recursive: true })
+  chmodSync(rootsFolder(execRoot), 0o711)
+}
+
+/** Shows folders and files with the host ids of one user namespace, until it is disposed of. */
+export class MappedFolders implements Disposable {
+  readonly #folder: string
+  readonly #namespaceFd: number
+  readonly #mounts: { readonly source: string; readonly device: number; readonly target: string }[] = []
+
+  constructor(execRoot: string, namespaceFd: number) {
+    this.#folder = mappedFolder(execRoot)
+    this.#namespaceFd = namespaceFd
+  }
+
+  /**
+   * Returns where a path has the namespace's owners. A path below an earlier one shares its mount, as overlayfs requires
+   * of its upper and work folders. An overlay keeps its path, because it takes the owners from its layers.
+   *
+   * Never pass a folder of the host: a container could read root's files there, and leave a setuid program.
+   *
+   * @throws failed-precondition `cannot-remap`
+   */
+  readonly place = (source: string): string => {
+    if (statfsSync(source).type === OVERLAYFS_MAGIC) return source
+    const stats = statSync(source)
+    const outer = this.#mounts.find((each) => each.device === stats.dev && `${source}/`.startsWith(`${each.source}/`))
+    if (outer !== undefined) return outer.target + source.slice(outer.source.length)
+    const target = join(this.#folder, newLocalId().slice(0, 16))
+    if (stats.isDirectory()) mkdirSync(target)
+    else writeFileSync(target, '')
+    try {
+      mountWithOwners(source, target, this.#namespaceFd)
+    } catch (cause) {
+      removeMountPoint(target)
+      throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, { cause })
+    }
+    this.#mounts.push({ source, device: stats.dev, target })
+    return target
+  };
+
+  [Symbol.dispose](): void {
+    for (const { target } of this.#mounts.splice(0)) removeMountPoint(target)
+  }
+}
+
+/** A folder that only the root user of one namespace can reach. Disposing of it unmounts, and leaves the folder. */
+export interface ReachableRoot extends Disposable {
+  readonly path: string
+}
+
+const rootPath = (execRoot: string, containerId: string): string => join(rootsFolder(execRoot), containerId, 'root')
+
+/** Creates an empty folder for a container's root file system, which the host's group `gid` can reach. */
+export function createReachableRoot(execRoot: string, containerId: string, gid: number): ReachableRoot {
+  const path = rootPath(execRoot, containerId)
+  mkdirSync(path, { recursive: true, mode: 0o700 })
+  chownSync(dirname(path), 0, gid)
+  chmodSync(dirname(path), 0o710)
+  return { path, [Symbol.dispose]: () => detachMount(path) }
+}
+
+export function bindRoot(rootfs: string, { path }: ReachableRoot): void {
+  mountFilesystem(rootfs, path, '', MS_BIND, '')
+}
+
+/** Does nothing for a container without such a folder. */
+export function removeReachableRoot(execRoot: string, containerId: string): void {
+  const path = rootPath(execRoot, containerId)
+  removeMountPoint(path)
+  removeMountPoint(dirname(path))
+}
+
+function removeMountPoint(path: string): void {
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  if (stats === undefined) return
+  detachMount(path)
+  unlessErrno(['EBUSY', 'ENOTEMPTY'], () => (stats.isDirectory() ? rmdirSync(path) : unlinkSync(path)))
+}
