@@ -2345,6 +2345,9 @@ paths:
                   Error:
                     description: Why no container could start. Missing after a success.
                     type: string
+                  UserNamespaceProblem:
+                    description: "After a success: why stacks get no user namespaces on this node. Empty if they do."
+                    type: string
         default:
           $ref: "#/components/responses/Error"
   /users:

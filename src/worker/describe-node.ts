@@ -21,6 +21,8 @@ export interface NodeFactsSource {
   /** Names of volumes whose data is only on this node. */
   volumes(): readonly string[]
   diskNearlyFull(): boolean
+  /** Returns why stacks get no user namespaces here, or ''. */
+  userNamespaceProblem(): string
   /** Returns the domain names for which containers outside services need certificates. */
   httpDomains?(): readonly string[]
   /** CDI devices. They are advertised as generic resources. */
@@ -69,6 +71,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     tunnelKey: source.tunnelKey(),
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),
     diskNearlyFull: source.diskNearlyFull(),
+    userNamespaceProblem: source.userNamespaceProblem(),
     httpDomains: source.httpDomains?.() ?? [],
     // The worker fills these in.
     networkProblems: [],

@@ -16,7 +16,7 @@
  */
 export { describeNode } from './describe-node.ts'
 export { containerExecutor } from './executor/container-executor.ts'
-export { containerRequest, containerSpec, imagesOf } from './executor/container-request.ts'
+export { containerRequest, containerSpec, imagesOf, userNamespaceOf } from './executor/container-request.ts'
 export { memoryFiles } from './executor/memory-files.ts'
 export type { Executor, TaskController } from './executor/contract.ts'
 export type { CreateWorkerFeature } from './features/contract.ts'

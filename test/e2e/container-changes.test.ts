@@ -68,7 +68,7 @@ test('a power cut right after run, network connect, stop or rm undoes none of th
 
 test('system check starts a container and leaves nothing behind, or says why it cannot', async () => {
   const check = () => m1.host.run(['sh', '-c', `${PRODUCT}/bin/essaim --host unix://${m1.socket} system check || true`])
-  assert.match(await check(), /test container.*has run/)
+  assert.match(await check(), /test container.*has run\n.*user namespaces.*work/)
   await m1.host.run(['mount', '--bind', '/bin/false', '/usr/bin/bwrap'])
   const broken = await check()
   await m1.host.run(['umount', '/usr/bin/bwrap'])

@@ -37,6 +37,7 @@ export interface MaintenanceRouteDeps {
   tryPort(host: string, port: number, protocol: string): Promise<boolean>
   /** Rejects with the reason if this node cannot start a container. */
   probeStart(): Promise<void>
+  userNamespaceProblem(): string
 }
 
 const DEFAULT_TIMEOUT_MS = 5 * 60_000
@@ -62,7 +63,7 @@ export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute
     ownRoute('POST /swarm/probe', (ctx) => probe(ctx, deps)),
     ownRoute('POST /system/probe', () =>
       deps.probeStart().then(
-        () => ({}),
+        () => ({ UserNamespaceProblem: deps.userNamespaceProblem() }),
         (error: unknown) => ({ Error: explainError(error) }),
       ),
     ),

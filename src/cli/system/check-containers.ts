@@ -13,6 +13,16 @@ export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(TIMEOUT_MS)])
   const reply = await client.call('POST /system/probe', { signal }).catch(() => undefined)
   if (reply === undefined) return []
-  if (reply.Error === undefined) return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }]
-  return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: 'see "journalctl -u essaimd" and "dmesg"' }]
+  if (reply.Error !== undefined)
+    return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: 'see "journalctl -u essaimd" and "dmesg"' }]
+  return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...judgeNamespaces(reply.UserNamespaceProblem)]
+}
+
+/** @param problem what the daemon has found at its start; undefined from an earlier version */
+function judgeNamespaces(problem: string | undefined): readonly Finding[] {
+  if (problem === undefined) return []
+  const about = { name: 'user namespaces', purpose: 'contained stacks, whose root has no rights on the host' }
+  if (problem === '') return [{ ...about, verdict: 'fit', detail: 'work', remedy: '' }]
+  const remedy = 'use Linux 5.19 or newer, user.max_user_namespaces above 0, and a data root on ext4, xfs or btrfs; then restart essaimd'
+  return [{ ...about, verdict: 'limited', detail: `tasks have the host's user ids: ${problem}`, remedy }]
 }

@@ -235,10 +235,11 @@ interface DescriptionNeeds {
   readonly proxy: HttpProxy
   readonly swarm: SwarmNode
   readonly peers: PeerLayer
+  readonly engine: ContainerEngine
 }
 
 export function describeThisNode({ configuration }: Basics, needs: DescriptionNeeds): Promise<NodeDescription> {
-  const { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers } = needs
+  const { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers, engine } = needs
   return describeNode(
     {
       dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
@@ -249,6 +250,7 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
       volumes: () => volumes.ownData(),
       devices: async () => (await devices.list()).devices,
       diskNearlyFull: () => disk.isNearlyFull,
+      userNamespaceProblem: () => engine.userNamespaceProblem(),
       httpDomains: () => proxy.containerDomains(),
     },
     {

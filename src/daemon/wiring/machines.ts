@@ -73,6 +73,7 @@ export function createMachinesPart(
       peers,
       nodeId,
       probeStart: probe,
+      userNamespaceProblem: () => engine.userNamespaceProblem(),
       wake: () => void peers.call(leaderId(), 'machine.wake', {}).catch(() => undefined),
       receive: async (source) => (await machine()).receive(source),
       tryPort: async (...target) => (await code()).tryPort(...target),

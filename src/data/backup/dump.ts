@@ -15,7 +15,7 @@ import { killQuietly } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import { copyFolder, usedSpace } from '../../runtime/volume/index.ts'
 import { templateContext } from '../../shared/service-spec/templates.ts'
-import { containerRequest, containerSpec, imagesOf, memoryFiles } from '../../worker/index.ts'
+import { containerRequest, containerSpec, imagesOf, memoryFiles, userNamespaceOf } from '../../worker/index.ts'
 import { withoutNetwork } from './sandbox.ts'
 import { SilenceLimit } from './silence.ts'
 
@@ -181,6 +181,7 @@ export async function describeContainer(
     // With the labels of a task, the agent would take the container for a leftover.
     request: { ...withoutNetwork(request, task), Labels: {} },
     temporary: true,
+    userNamespace: userNamespaceOf(task),
     memoryFiles: memoryFiles(container, { secrets, configs }, templateContext(task, node), request.Env ?? []),
   }
 }

@@ -11,7 +11,7 @@ import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { listDataMounts, locateFolder } from '../../shared/service-spec/data-mounts.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
-import type { Executor, TaskController } from '../../worker/index.ts'
+import { userNamespaceOf, type Executor, type TaskController } from '../../worker/index.ts'
 import { listServerVersions } from './programs.ts'
 import { formatMissingDatabase, formatOtherCopy, formatOtherVersion } from './refusals.ts'
 
@@ -95,7 +95,7 @@ async function findOtherVersion(components: GuardComponents, task: Task, files: 
   const { Image, Config } = await components.engine.inspect(containerName(task))
   // The official images say it, so an ordinary restart needs no further container.
   if (Config.Env.includes(`PG_MAJOR=${files}`)) return undefined
-  const versions = await listServerVersions(components, Image, signal)
+  const versions = await listServerVersions(components, { image: Image, userNamespace: userNamespaceOf(task) }, signal)
   return versions.includes(files) ? undefined : versions[0]
 }
 

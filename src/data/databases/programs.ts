@@ -40,7 +40,7 @@ export async function readOutput(
 /** Returns the major versions of the PostgreSQL servers in an image, the default one first. Without a shell, none. */
 export async function listServerVersions(
   { engine, clock }: { readonly engine: ContainerEngine; readonly clock: Clock },
-  image: string,
+  { image, userNamespace }: { readonly image: string } & Pick<CreateOptions, 'userNamespace'>,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
   const HostConfig = {
@@ -56,7 +56,7 @@ export async function listServerVersions(
     Healthcheck: { Test: ['NONE'] },
     HostConfig,
   }
-  await using container = await createTemporary(engine, { request })
+  await using container = await createTemporary(engine, { request, userNamespace })
   try {
     await engine.startContainer(container.id)
   } catch (error) {

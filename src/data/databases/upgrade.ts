@@ -104,7 +104,8 @@ async function describeServer(components: UpgradeComponents, reader: DumpReader,
   await using created = await createTemporary(engine, isolate(container, new Map()))
   const { server } = await engine.findData(created.id)
   const { Image, Config } = await engine.inspect(created.id)
-  const [version] = await listServerVersions(components, Image, signal)
+  const { userNamespace } = container
+  const [version] = await listServerVersions(components, { image: Image, userNamespace }, signal)
   const name = Config.Image.replace(/@.*/, '')
   if (server?.kind !== 'postgres' || version === undefined) throw refuse(`${name} does not start PostgreSQL`)
   const [path = ''] = server.paths

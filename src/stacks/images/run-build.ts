@@ -101,6 +101,7 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
     sshAgent: async () => undefined,
     confinement: {
       scope: toScope(stack, order.isOfDeployer),
+      userNamespace: order.containment?.ownIds ? order.containment.stack : undefined,
       onlyPublicDownloads: order.isOfDeployer,
       findImage: inputs.findImage,
     },

@@ -25,7 +25,7 @@ import {
   hostPorts,
   imagesOf,
   portKey,
-  withStoredDrivers,
+  userNamespaceOf, withStoredDrivers,
   withStoredNames,
   type TaskNetworks,
 } from './container-request.ts'
@@ -178,6 +178,7 @@ class ContainerController {
       const { id } = await this.#components.engine.create({
         name: containerName(task),
         request,
+        userNamespace: userNamespaceOf(task),
         ...this.#extras(task, dependencies, request.Env ?? []),
       })
       this.#id = id

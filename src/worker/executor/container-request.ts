@@ -42,6 +42,11 @@ export function imagesOf(task: Task): readonly string[] {
   return [image, ...mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)]
 }
 
+/** Returns the stack in whose user namespace the task runs, and everything else that runs its image. */
+export function userNamespaceOf({ containment }: Task): string | undefined {
+  return containment?.ownIds ? containment.stack : undefined
+}
+
 function genericResourceEnvironment(resources: readonly GenericResource[]): readonly string[] {
   return [...Map.groupBy(resources, (resource) => resource.kind)].map(([kind, group]) => {
     const values = group.map((resource) => resource.named ?? String(resource.discrete ?? 0))

@@ -85,7 +85,7 @@ test("the container's root owns its files and network, and is unprivileged on th
       `--regid=${FIRST}`,
       '--clear-groups',
       'ls',
-      join(daemon.folder, 'data/userns', `${FIRST}.${FIRST}`, 'files'),
+      join(daemon.folder, 'exec/mapped'),
     ],
     { encoding: 'utf8' },
   )
@@ -113,17 +113,14 @@ const listed = (path: string): string =>
   )
 
 test("CVE-2021-21284: the host's user that is root in containers can change no file of the daemon", () => {
-  // In the mapped mount, that user owns everything. `find` enters it only if it starts there.
-  const mapped = `${daemon.folder}/data/userns/${FIRST}.${FIRST}/files`
-  const paths = [`${daemon.folder}/data`, `${daemon.folder}/exec`, mapped]
+  const paths = [`${daemon.folder}/data`, `${daemon.folder}/exec`]
     .map((folder) => spawnSync('find', [folder, '-xdev', '-not', '-type', 'l'], { encoding: 'utf8' }).stdout)
     .join('')
-  assert.ok(paths.includes(`${mapped}/containers`))
+  assert.ok(paths.includes(`${daemon.folder}/data/containers`))
   const tries = 'while IFS= read -r path; do if [ -w "$path" ]; then echo "$path"; fi; done'
   const remapped = [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups']
   const writable = execFileSync('setpriv', [...remapped, 'sh', '-c', tries], { input: paths, encoding: 'utf8' })
-  // The root folder of a running container is that user's own.
-  assert.equal(writable.replaceAll(/^.*\/overlay2\/containers\/\w+\/merged\n/gm, ''), '')
+  assert.equal(writable, '')
 })
 
 test("with runc too, the container's root owns its files and is unprivileged on the host", async () => {

@@ -142,6 +142,8 @@ export const MAINTENANCE_ROUTES = {
     reply: z.object({
       /** Why no container could start. Missing after a success. */
       Error: z.optional(z.string()),
+      /** After a success: why stacks get no user namespaces on this node. Empty if they do. */
+      UserNamespaceProblem: z.optional(z.string()),
     }),
   },
   /** Returns the programs of this node from which `essaim migrate` makes the image of its helpers. */

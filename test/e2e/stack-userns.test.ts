@@ -1,0 +1,151 @@
+/** Root in a contained stack is nobody on the host, and the stack does not notice it, with crun and with runc. */
+import assert from 'node:assert/strict'
+import { statSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { TestUsers } from '../kit/users.ts'
+
+const DOCKERFILE = `
+FROM app:1 AS first
+RUN mkdir /seed && echo seed >/seed/file && busybox chown -R 197609:34 /seed
+FROM first
+RUN --mount=type=cache,target=/cache --mount=from=first,source=/seed,target=/old,rw --mount=source=settings,target=/one \\
+  echo >/cache/x && echo >/old/x && busybox stat -c %u /old/file /one >/owners && cat /proc/self/uid_map >/built-with
+`
+const COMPOSE = `
+services:
+  web:
+    build: .
+    entrypoint: [sh, -c, 'echo started >/dev/stderr && exec httpd -f -h /seed']
+    healthcheck: { test: 'wget -qO- 127.0.0.1/file', interval: 200ms, retries: 50 }
+    stop_grace_period: 100ms
+    read_only: true
+    sysctls: { net.core.somaxconn: 777 }
+    ulimits: { nofile: 2000 }
+    ports: ['80']
+    tmpfs: [/scratch]
+    secrets: [{ source: token, uid: '33', mode: 0o400 }]
+    volumes:
+      - data:/seed
+      - data:/reader:ro
+      - ./settings:/settings:ro
+      - { type: volume, source: parts, target: /part, volume: { subpath: a/b } }
+    deploy: { update_config: { monitor: 1ms }, resources: { limits: { memory: 64m } } }
+volumes: { data: {}, parts: {} }
+secrets: { token: { file: token } }
+`
+const WITH_EXTERNAL = `
+services:
+  web:
+    image: app:1
+    healthcheck: { disable: true }
+    stop_grace_period: 100ms
+    volumes: ['outside:/outside']
+    deploy: { update_config: { monitor: 1ms } }
+volumes: { outside: { external: true } }
+`
+let cluster: TestCluster
+let users: TestUsers
+let m1: TestHost
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2uns', hosts: ['m1'] })
+  m1 = cluster.host('m1')
+  users = new TestUsers(cluster, m1)
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
+  users.write('compose.yaml', COMPOSE)
+  users.write('external.yaml', WITH_EXTERNAL)
+  users.write('Dockerfile', DOCKERFILE)
+  users.write('token', 'sesame\n')
+  users.write('settings', 'shipped\n')
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+const run = (script: string): Promise<string> => users.run('local', script)
+const containerOf = (stack: string): Promise<string> => m1.docker('ps', '--quiet', '--filter', `name=${stack}_web.1`)
+const inside = async (stack: string, script: string): Promise<string> =>
+  m1.docker('exec', await containerOf(stack), 'sh', '-ec', script)
+const parseHostId = (uidMap: string): number => Number(uidMap.trim().split(/\s+/)[1])
+const hostIdOf = async (stack: string): Promise<number> => parseHostId(await inside(stack, 'cat /proc/1/uid_map'))
+const ownerOnDisk = (volume: string, path: string): number =>
+  statSync(join(m1.dataRoot, 'volumes', volume, '_data', path)).uid
+
+async function restart(...flags: readonly string[]): Promise<void> {
+  await m1.killDaemon('SIGKILL')
+  await m1.startDaemon(flags)
+  await eventually('the node to be ready', async () => (await m1.tryDocker('node', 'ls')).stdout.includes('Ready'))
+}
+
+// Each stack is named after its runtime.
+for (const stack of ['crun', 'runc']) {
+  test(`with ${stack}, the tasks, builds and runs of a stack have its ids`, async () => {
+    if (stack === 'runc') await restart('--default-runtime', 'runc')
+    await run(`essaim stack deploy ${stack}`)
+    const first = await hostIdOf(stack)
+    assert.ok(first >= 2 ** 30)
+    assert.equal(parseHostId(await inside(stack, 'cat /built-with')), first)
+    assert.equal(parseHostId(await run(`essaim stack run --entrypoint cat ${stack} web /proc/1/uid_map`)), first)
+    assert.equal(await m1.docker('inspect', '--format', '{{.HostConfig.Runtime}}', await containerOf(stack)), stack)
+  })
+
+  test(`with ${stack}, files have the same owners in the container, on the disk and in docker cp`, async () => {
+    const paths = '/ /seed/file /seed/new /part/new /scratch/new /settings /run/secrets/token'
+    const script = `for each in seed part scratch; do echo >/$each/new; done; echo $(busybox stat -c %u ${paths})`
+    assert.equal(await inside(stack, script), '0 197609 0 0 0 0 33')
+    assert.equal(await inside(stack, 'cat /owners /settings /run/secrets/token'), '197609\n0\nshipped\nsesame')
+    const id = await containerOf(stack)
+    await run(`docker cp settings ${id}:/seed/copied`)
+    assert.match(await run(`docker cp ${id}:/seed/file - | tar -tv --numeric-owner`), / 197609\/34 /)
+    const owners = ['file', 'new', 'copied'].map((name) => ownerOnDisk(`${stack}_data`, name))
+    assert.deepEqual([...owners, ownerOnDisk(`${stack}_parts`, 'a')], [197_609, 0, 0, 0])
+  })
+
+  test(`with ${stack}, a container has its settings, and no more rights than before`, async () => {
+    const memory = 'cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes'
+    const settings = `cat /proc/sys/net/core/somaxconn >/dev/stdout; ulimit -n; ${memory}`
+    assert.equal(await inside(stack, settings), `777\n2000\n${64 << 20}`)
+    assert.match(await inside(stack, 'echo /sys/class/net/*'), /^(\S+\/eth\d )+\S+\/lo$/)
+    for (const path of ['/new', '/reader/new', '/settings', '/run/secrets/token'])
+      await assert.rejects(inside(stack, `echo >${path}`), /Read-only file system/)
+    await assert.rejects(inside(stack, 'busybox unshare --user true'), /Operation not permitted/)
+  })
+}
+
+test("a process that has escaped from its container reaches neither the node's files nor another stack", async () => {
+  const first = await hostIdOf('crun')
+  assert.notEqual(await hostIdOf('runc'), first)
+  const other = await m1.docker('inspect', '--format', '{{.State.Pid}} {{.Id}}', await containerOf('runc'))
+  const [pid, id] = other.split(' ')
+  const escaped = ['setpriv', `--reuid=${first}`, `--regid=${first}`, '--clear-groups']
+  const paths = [`${m1.dataRoot}/volumes`, `/proc/${pid}/root/`, `/run/essaimd/roots/${id}/root`, '/run/essaimd/mapped/.']
+  for (const path of paths) {
+    await m1.host.run(['stat', path])
+    await assert.rejects(m1.host.run([...escaped, 'stat', path]), /Permission denied/)
+  }
+  assert.doesNotMatch(await m1.host.run(['cat', '/proc/self/mountinfo']), /essaimd\/(mapped|roots)/)
+})
+
+test("a user beyond the range fails with a hint, and does not get the host's ids", async () => {
+  await assert.rejects(run('essaim stack run --user 2000000 crun web true'), /2000000 .* "userns_mode: host"/)
+})
+
+test("a task whose external volume is a folder of the host keeps the host's ids", async () => {
+  await m1.docker('volume', 'create', '-o', 'o=bind', '-o', 'type=none', '-o', `device=${users.folder}`, 'outside')
+  await run('essaim stack deploy -c external.yaml outer')
+  assert.equal(await hostIdOf('outer'), 0)
+})
+
+test("a task fails if its namespace does, and gets the host's ids only if the daemon's start finds that problem", async () => {
+  await restart()
+  await m1.host.run(['mount', '--bind', '/bin/false', '/usr/bin/unshare'])
+  const command = "essaim stack run --entrypoint sh crun web -c 'cat /proc/1/uid_map; busybox stat -c %u /seed/file'"
+  await assert.rejects(run(command), /stack crun gets no user ids/)
+  await restart()
+  await m1.host.run(['umount', '/usr/bin/unshare'])
+  assert.match(await run(command), /0 +0 +4294967295\n197609$/)
+  assert.match(await run('essaim system check || true'), /user namespaces.*cannot create a user namespace/)
+})
