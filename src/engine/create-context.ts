@@ -36,18 +36,25 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     ]),
   )
   const directory = new ContainerDirectory()
-  const listUsers = () => listNamespaceUsers(directory.all())
+  const kernel = readKernelFeatures(cgroups, options.apparmor ?? false)
+  const userNamespaces = new UserNamespaces({
+    dataRoot,
+    execRoot,
+    maySetLimits: kernel.capabilities.includes('CAP_SYS_RESOURCE'),
+    sharedIds: options.remappedIds,
+    listUsers: () => listNamespaceUsers(directory.all()),
+  })
   return {
     options,
     directory,
-    userNamespaces: new UserNamespaces({ dataRoot, execRoot, sharedIds: options.remappedIds, listUsers }),
+    userNamespaces,
     records: new RecordStore(dataRoot, logger),
     formerFolders: new FormerFolders(dataRoot, logger),
     events: new EventHub(clock),
     exits: new ExitWatch(join(execRoot, 'exits'), onExit),
     cgroups,
     leaving,
-    kernel: readKernelFeatures(cgroups, options.apparmor ?? false),
+    kernel,
     runtimes: [...runtimes.values()],
     runtime(name) {
       const found = runtimes.get(name)

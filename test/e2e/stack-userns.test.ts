@@ -26,6 +26,7 @@ services:
     ports: ['80']
     tmpfs: [/scratch]
     secrets: [{ source: token, uid: '33', mode: 0o400 }]
+    configs: [{ source: script, target: /script, mode: 0o555 }]
     volumes:
       - data:/seed
       - data:/reader:ro
@@ -34,6 +35,7 @@ services:
     deploy: { update_config: { monitor: 1ms }, resources: { limits: { memory: 64m } } }
 volumes: { data: {}, parts: {} }
 secrets: { token: { file: token } }
+configs: { script: { file: script } }
 `
 const WITH_EXTERNAL = `
 services:
@@ -57,6 +59,7 @@ before(async () => {
   users.write('compose.yaml', COMPOSE)
   users.write('external.yaml', WITH_EXTERNAL)
   users.write('Dockerfile', DOCKERFILE)
+  users.write('script', '#!/bin/sh\ncat /proc/1/uid_map >/dev/stdout\n')
   users.write('token', 'sesame\n')
   users.write('settings', 'shipped\n')
 })
@@ -88,7 +91,9 @@ for (const stack of ['crun', 'runc']) {
     const first = await hostIdOf(stack)
     assert.ok(first >= 2 ** 30)
     assert.equal(parseHostId(await inside(stack, 'cat /built-with')), first)
-    assert.equal(parseHostId(await run(`essaim stack run --entrypoint cat ${stack} web /proc/1/uid_map`)), first)
+    assert.equal(parseHostId(await run(`essaim stack run --user 33 --entrypoint env ${stack} web /script`)), first)
+    for (const flags of [['--user=33'], ['--user=33', '--tty']])
+      assert.equal(parseHostId(await m1.docker('exec', ...flags, await containerOf(stack), '/script')), first)
     assert.equal(await m1.docker('inspect', '--format', '{{.HostConfig.Runtime}}', await containerOf(stack)), stack)
   })
 
@@ -121,7 +126,12 @@ test("a process that has escaped from its container reaches neither the node's f
   const other = await m1.docker('inspect', '--format', '{{.State.Pid}} {{.Id}}', await containerOf('runc'))
   const [pid, id] = other.split(' ')
   const escaped = ['setpriv', `--reuid=${first}`, `--regid=${first}`, '--clear-groups']
-  const paths = [`${m1.dataRoot}/volumes`, `/proc/${pid}/root/`, `/run/essaimd/roots/${id}/root`, '/run/essaimd/mapped/.']
+  const paths = [
+    `${m1.dataRoot}/volumes`,
+    `/proc/${pid}/root/`,
+    `/run/essaimd/roots/${id}/root`,
+    '/run/essaimd/mapped/.',
+  ]
   for (const path of paths) {
     await m1.host.run(['stat', path])
     await assert.rejects(m1.host.run([...escaped, 'stat', path]), /Permission denied/)

@@ -23,6 +23,7 @@ function judgeNamespaces(problem: string | undefined): readonly Finding[] {
   if (problem === undefined) return []
   const about = { name: 'user namespaces', purpose: 'contained stacks, whose root has no rights on the host' }
   if (problem === '') return [{ ...about, verdict: 'fit', detail: 'work', remedy: '' }]
-  const remedy = 'use Linux 5.19 or newer, user.max_user_namespaces above 0, and a data root on ext4, xfs or btrfs; then restart essaimd'
+  const remedy =
+    'use Linux 5.19 or newer, user.max_user_namespaces above 0, and a data root on ext4, xfs or btrfs; then restart essaimd'
   return [{ ...about, verdict: 'limited', detail: `tasks have the host's user ids: ${problem}`, remedy }]
 }

@@ -97,10 +97,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
   readonly onAction: NonNullable<EngineOptions['onAction']>
 }
 
-export function createEngine(
-  basics: Basics,
-  { machine, attachments, ...needs }: EngineNeeds,
-): ContainerEngine {
+export function createEngine(basics: Basics, { machine, attachments, ...needs }: EngineNeeds): ContainerEngine {
   const { configuration, clock, logger } = basics
   return createContainerEngine({
     ...needs,

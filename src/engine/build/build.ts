@@ -328,7 +328,8 @@ class Build {
     const remapped = forContainer && remapping !== undefined
     const key = remapped ? `${imageId} for containers` : imageId
     const tree =
-      this.#trees.get(key) ?? (remapped ? images.openForContainer(imageId, remapping) : images.openImage(imageId, false))
+      this.#trees.get(key) ??
+      (remapped ? images.openForContainer(imageId, remapping) : images.openImage(imageId, false))
     this.#trees.set(key, tree)
     return (await tree).folder
   }

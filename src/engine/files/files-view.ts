@@ -114,7 +114,12 @@ async function mountRootfs(context: EngineContext, container: Container): Promis
   return rootfs.merged
 }
 
-async function mountSource(context: EngineContext, container: Container, mount: MountRecord, mapping: ContainerMapping): Promise<string> {
+async function mountSource(
+  context: EngineContext,
+  container: Container,
+  mount: MountRecord,
+  mapping: ContainerMapping,
+): Promise<string> {
   const { name, source, subpath, destination } = mount
   if (name === undefined) return source
   const { volumes } = context.options

@@ -219,11 +219,7 @@ async function sourceOf(
  * Creates a folder if the path does not exist and the mount allows that.
  * @throws invalid-argument `bad-mount`
  */
-async function hostSource(
-  container: Container,
-  mount: MountRecord,
-  context: MountContext,
-): Promise<MountSource> {
+async function hostSource(container: Container, mount: MountRecord, context: MountContext): Promise<MountSource> {
   const { mapping, clock, parts } = context
   const { source, propagation } = mount
   const { kind, part } = await context.findHostSource(source, mount)
@@ -247,12 +243,12 @@ export async function unmountSources(volumes: VolumeService, container: Containe
 }
 
 /** Mounts a file system in memory that is never swapped out: tmpfs with `noswap` (Linux 6.4), otherwise ramfs. */
-export function mountMemory(folder: string): void {
+export function mountMemory(folder: string, flags = MS_NOSUID | MS_NODEV | MS_NOEXEC): void {
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   try {
-    mountFilesystem('tmpfs', folder, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, 'mode=0711,noswap')
+    mountFilesystem('tmpfs', folder, 'tmpfs', flags, 'mode=0711,noswap')
   } catch {
-    mountFilesystem('ramfs', folder, 'ramfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, 'mode=0711')
+    mountFilesystem('ramfs', folder, 'ramfs', flags, 'mode=0711')
   }
 }
 
@@ -264,7 +260,8 @@ export function memoryMounts(
 ): readonly PlannedMount[] {
   if (files.length === 0) return []
   detachMount(folder)
-  mountMemory(folder)
+  // The runtime clears the flags of its read-only binds, so that a config can be a script. In a user namespace it may not.
+  mountMemory(folder, remapping ? 0 : undefined)
   return files.map((file, index) => {
     const source = join(folder, String(index))
     writeFileSync(source, file.data, { mode: 0o600 })

@@ -7,6 +7,7 @@ import { newLocalId } from '../../shared/base/ids.ts'
 import { OomScores } from '../lifecycle/oom-scores.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../shared/api-types/containers.ts'
 import {
+  giveStreams,
   killProbe,
   resizeTerminal,
   StreamHub,
@@ -21,6 +22,7 @@ import {
   type AccountFiles,
 } from '../../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
+import { ownerOnHost } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, shortDigest, type EngineContext } from '../context.ts'
 import type { AttachedStreams } from '../contract.ts'
@@ -165,6 +167,8 @@ export class ExecTable {
     let release = (): void => undefined
     try {
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
+      const { remapped } = container.progress
+      const hostUser = remapped && ownerOnHost(spec.user, remapped)
       while (container.thawed) await container.thawed
       const start = Promise.race([exec.began.promise, exec.done])
       container.execStarts.add(start)
@@ -184,6 +188,7 @@ export class ExecTable {
       })
       release = launch.release
       await launch.attachable
+      if (hostUser) giveStreams(await launch.monitor, hostUser)
       if (exec.hub.wanted || !options.detach) exec.hub.connect(folder)
       launch.release()
       exec.pid = await launch.started

@@ -4,7 +4,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
-import { identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
+import { giveStreams, identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
 import type { Rootfs } from '../../runtime/layers/contract.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import { buildSpec, type PlannedMount } from '../../runtime/spec/index.ts'
@@ -88,6 +88,7 @@ export class ContainerLauncher {
     const { pid, monitorPid } = await this.#withLaunchLimit(() =>
       runtime.create(this.#createRequest(container, bundle, spec)),
     )
+    if (remapping) giveStreams(monitorPid, remapping.owner(spec.process.user))
     this.#oomScores.settle(container)
     const identity = identify(pid)
     const monitor = identify(monitorPid)
@@ -110,7 +111,12 @@ export class ContainerLauncher {
   }
 
   /** Mounts the root file system, and returns what the runtime has to mount in it. */
-  async #mountFiles(container: Container, rootfs: Rootfs, mapping: ContainerMapping, parts: VolumeParts): Promise<readonly PlannedMount[]> {
+  async #mountFiles(
+    container: Container,
+    rootfs: Rootfs,
+    mapping: ContainerMapping,
+    parts: VolumeParts,
+  ): Promise<readonly PlannedMount[]> {
     const { snapshots, volumes, clock } = this.#context.options
     const { config, temporary } = container.facts
     await snapshots.mountRootfsLater(rootfs, mapping.layers, temporary)

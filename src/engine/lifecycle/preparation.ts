@@ -25,7 +25,11 @@ export function makeWorkingFolder(rootfs: string, path: string, owner: Owner | u
   }
 }
 
-export async function prepareNetwork(context: EngineContext, container: Container, remapping: Remapping | undefined): Promise<SandboxState | undefined> {
+export async function prepareNetwork(
+  context: EngineContext,
+  container: Container,
+  remapping: Remapping | undefined,
+): Promise<SandboxState | undefined> {
   if (networkKind(container) !== 'sandbox') return undefined
   const { options } = context
   await attachAll(options, container)
@@ -53,7 +57,9 @@ export function prepareRun(
     kind === 'shared' ? findRunning(context, hostConfig.NetworkMode.slice('container:'.length), 'network') : undefined
   // In a network that another user namespace owns, crun would silently mount the host's /sys.
   if (shared && remapping && shared.facts.userNamespace !== container.facts.userNamespace)
-    throw conflict('other-user-namespace', `container ${shared.id} has another user namespace`, { hint: '--userns=host' })
+    throw conflict('other-user-namespace', `container ${shared.id} has another user namespace`, {
+      hint: '--userns=host',
+    })
   if (shared) shareHostFiles(context, container, shared)
   else writeHostFiles(context, container, sandbox)
   if (remapping && !shared)

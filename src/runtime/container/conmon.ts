@@ -9,9 +9,10 @@
  * of a start's CPU time. conmon has its own session and survives this process; then the machine's init process reaps
  * it.
  */
-import { closeSync, openSync, writeSync } from 'node:fs'
+import { chownSync, closeSync, openSync, readdirSync, readlinkSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { internalError } from '../../shared/base/errors.ts'
+import { internalError, unlessErrno } from '../../shared/base/errors.ts'
+import { OPEN_PATH, type Owner } from '../tree/index.ts'
 import { reapWhenEnded } from './children.ts'
 import { makePipe, spawnProcess } from './libc.ts'
 
@@ -38,6 +39,8 @@ export interface ConmonLaunch {
 const SYNC_FD = 3
 const START_FD = 4
 const ATTACH_FD = 5
+
+const GONE = ['ENOENT', 'ESRCH']
 
 let devNull = -1
 
@@ -79,6 +82,25 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
   const release = releaser(pipes.start.writeEnd)
   started.catch(release)
   return { monitor, started, attachable: readOnce(pipes.attach.readEnd), release }
+}
+
+/**
+ * Gives the pipes of a conmon to a user of the host, so that its program can open `/dev/stdout`. The runtimes try that
+ * from within the user namespace, where they may not. Call it before the program runs.
+ */
+export function giveStreams(monitorPid: number, { uid, gid }: Owner): void {
+  const folder = `/proc/${monitorPid}/fd`
+  for (const name of unlessErrno(GONE, () => readdirSync(folder)) ?? []) {
+    // conmon may close a descriptor meanwhile, and use its number for a file.
+    const fd = unlessErrno(GONE, () => openSync(`${folder}/${name}`, OPEN_PATH))
+    if (fd === undefined) continue
+    try {
+      const path = `/proc/self/fd/${fd}`
+      if (readlinkSync(path).startsWith('pipe:')) chownSync(path, uid, gid)
+    } finally {
+      closeSync(fd)
+    }
+  }
 }
 
 function releaser(startFd: number): () => void {

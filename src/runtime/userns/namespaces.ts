@@ -5,7 +5,7 @@ import { failedPrecondition, messageOf, unlessErrno } from '../../shared/base/er
 import { detachMount } from '../container/index.ts'
 import { prepareMountFolders, removeReachableRoot } from './mounts.ts'
 import { probeRemapping } from './probe.ts'
-import { Remapping } from './remapping.ts'
+import { Remapping, type RemappingSettings } from './remapping.ts'
 import { chooseStackIds } from './stack-ids.ts'
 import { parseRanges, type IdRange, type IdRanges } from './subordinate-ids.ts'
 
@@ -16,9 +16,8 @@ export interface NamespaceUser {
   readonly ids: IdRange | undefined
 }
 
-export interface UserNamespacesOptions {
+export interface UserNamespacesOptions extends RemappingSettings {
   readonly dataRoot: string
-  readonly execRoot: string
   /** The ids of `--userns-remap`. */
   readonly sharedIds: IdRanges | undefined
   readonly listUsers: () => readonly NamespaceUser[]
@@ -62,7 +61,7 @@ export class UserNamespaces {
     if (sharedIds !== undefined) this.#shared ??= await this.#openShared(sharedIds)
     try {
       using opened = new DisposableStack()
-      const remapping = await Remapping.open(execRoot, forUsersAndGroups(chooseStackIds('', readDelegatedIds())))
+      const remapping = await Remapping.open(this.#options, forUsersAndGroups(chooseStackIds('', readDelegatedIds())))
       opened.defer(() => remapping.close())
       await probeRemapping(remapping, this.#options)
     } catch (error) {
@@ -72,12 +71,12 @@ export class UserNamespaces {
 
   /** Containers can join each other's networks only in the same namespace, so this one outlives the process. */
   async #openShared(ids: IdRanges): Promise<Remapping> {
-    const { dataRoot, execRoot } = this.#options
+    const { dataRoot } = this.#options
     const folder = join(dataRoot, 'userns', `${ids.uids.first}.${ids.gids.first}`)
     // Builds before feature level 8 leave a mapped mount of the whole data root here.
     detachMount(join(folder, 'files'))
     try {
-      const remapping = await Remapping.open(execRoot, ids, join(folder, 'namespace'))
+      const remapping = await Remapping.open(this.#options, ids, join(folder, 'namespace'))
       await probeRemapping(remapping, this.#options)
       return remapping
     } catch (cause) {
@@ -108,7 +107,7 @@ export class UserNamespaces {
       namespace.holders -= 1
     }
     try {
-      namespace.opening ??= Remapping.open(this.#options.execRoot, forUsersAndGroups(namespace.ids))
+      namespace.opening ??= Remapping.open(this.#options, forUsersAndGroups(namespace.ids))
       return { remapping: await namespace.opening, [Symbol.dispose]: release }
     } catch (cause) {
       namespace.opening = undefined

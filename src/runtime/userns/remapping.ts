@@ -17,6 +17,12 @@ const ROOT_ON_DISK = 2 ** 31
 
 const formatRange = ({ first, count }: IdRange): string => `0 ${first} ${count}`
 
+export interface RemappingSettings {
+  readonly execRoot: string
+  /** Whether essaimd has CAP_SYS_RESOURCE. Without it, runc can set ulimits only in a namespace that root owns. */
+  readonly maySetLimits: boolean
+}
+
 interface Descriptors {
   readonly forProcesses: number
   /** The same ids, and also the host's root, who could otherwise create no file in a mapped mount. */
@@ -42,14 +48,15 @@ export class Remapping implements IdRanges {
    * @param keptAt a file that keeps the namespace for later processes. One that is there already is used.
    * @throws the system's error
    */
-  static async open(execRoot: string, ids: IdRanges, keptAt?: string): Promise<Remapping> {
+  static async open({ execRoot, maySetLimits }: RemappingSettings, ids: IdRanges, keptAt?: string): Promise<Remapping> {
     const uids = [formatRange(ids.uids)]
     const gids = [formatRange(ids.gids)]
     const hostRoot = `${ROOT_ON_DISK} 0 1`
     using opened = new DisposableStack()
     const forMounts = await createUserNamespace({ uids: [...uids, hostRoot], gids: [...gids, hostRoot] })
     opened.adopt(forMounts, closeSync)
-    const create = (): Promise<number> => createUserNamespace({ uids, gids, owner: ids.uids.first })
+    const ownQuotas = maySetLimits ? { owner: ids.uids.first } : {}
+    const create = (): Promise<number> => createUserNamespace({ uids, gids, ...ownQuotas })
     const forProcesses = await (keptAt === undefined ? create() : openKept(keptAt, create))
     opened.move()
     return new Remapping(execRoot, ids, { forProcesses, forMounts })

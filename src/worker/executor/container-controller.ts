@@ -25,7 +25,8 @@ import {
   hostPorts,
   imagesOf,
   portKey,
-  userNamespaceOf, withStoredDrivers,
+  userNamespaceOf,
+  withStoredDrivers,
   withStoredNames,
   type TaskNetworks,
 } from './container-request.ts'

@@ -80,13 +80,7 @@ test("the container's root owns its files and network, and is unprivileged on th
   assert.equal(statSync(`/proc/${await pidOf(id)}`).uid, FIRST)
   const escaped = spawnSync(
     'setpriv',
-    [
-      `--reuid=${FIRST}`,
-      `--regid=${FIRST}`,
-      '--clear-groups',
-      'ls',
-      join(daemon.folder, 'exec/mapped'),
-    ],
+    [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups', 'ls', join(daemon.folder, 'exec/mapped')],
     { encoding: 'utf8' },
   )
   assert.match(escaped.stderr, /Permission denied/)

@@ -11,7 +11,7 @@ test('768 stacks get different ids below those of helpers, and the next one gets
   assert.throws(() => chooseStackIds('more', taken), { code: 'no-free-ids' })
 })
 
-test("a stack does not get a range in which one id belongs to a user of the machine", () => {
+test('a stack does not get a range in which one id belongs to a user of the machine', () => {
   const usual = chooseStackIds('shop', [])
   const end = usual.first + usual.count
   assert.notDeepEqual(chooseStackIds('shop', [{ first: end - 1, count: 1 }]), usual)
@@ -19,7 +19,7 @@ test("a stack does not get a range in which one id belongs to a user of the mach
 })
 
 const createNamespaces = (listUsers: () => readonly NamespaceUser[]): UserNamespaces =>
-  new UserNamespaces({ dataRoot: '', execRoot: '', sharedIds: undefined, listUsers })
+  new UserNamespaces({ dataRoot: '', execRoot: '', maySetLimits: true, sharedIds: undefined, listUsers })
 
 test('after a restart, a stack keeps the ids of its running containers, and no other stack gets them', () => {
   const ids = chooseStackIds('shop', [])
