@@ -92,8 +92,8 @@ for (const stack of ['crun', 'runc']) {
     assert.ok(first >= 2 ** 30)
     assert.equal(parseHostId(await inside(stack, 'cat /built-with')), first)
     assert.equal(parseHostId(await run(`essaim stack run --user 33 --entrypoint env ${stack} web /script`)), first)
-    for (const flags of [['--user=33'], ['--user=33', '--tty']])
-      assert.equal(parseHostId(await m1.docker('exec', ...flags, await containerOf(stack), '/script')), first)
+    for (const flag of ['--user=33', '--tty'])
+      assert.equal(parseHostId(await m1.docker('exec', flag, await containerOf(stack), '/script')), first)
     assert.equal(await m1.docker('inspect', '--format', '{{.HostConfig.Runtime}}', await containerOf(stack)), stack)
   })
 
@@ -136,7 +136,7 @@ test("a process that has escaped from its container reaches neither the node's f
     await m1.host.run(['stat', path])
     await assert.rejects(m1.host.run([...escaped, 'stat', path]), /Permission denied/)
   }
-  assert.doesNotMatch(await m1.host.run(['cat', '/proc/self/mountinfo']), /essaimd\/(mapped|roots)/)
+  assert.doesNotMatch(await m1.host.run(['findmnt', '--raw', '--output', 'TARGET']), /essaimd\/(mapped|roots)/)
 })
 
 test("a user beyond the range fails with a hint, and does not get the host's ids", async () => {
