@@ -168,6 +168,7 @@ export interface AssignmentChange {
     | { readonly $case: "httpChallenge"; readonly value: HttpChallenge }
     | { readonly $case: "volume"; readonly value: Volume }
     | { readonly $case: "overlaySubnets"; readonly value: OverlaySubnets }
+    | { readonly $case: "nodeAddresses"; readonly value: NodeAddresses }
     | undefined;
 }
 
@@ -443,6 +444,13 @@ export interface RelayDown_SessionNumber {
   readonly number: number;
   readonly superseded: boolean;
   readonly refusal: string;
+}
+
+export interface NodeAddresses {
+  readonly nodeId: string;
+  readonly addresses: readonly string[];
+  /** Those that its tasks publish in host mode. */
+  readonly ports: readonly PortConfig[];
 }
 
 function createBaseAgentFrame(): AgentFrame {
@@ -1596,6 +1604,9 @@ export const AssignmentChange = {
       case "overlaySubnets":
         OverlaySubnets.encode(message.item.value, writer.uint32(242).fork()).ldelim();
         break;
+      case "nodeAddresses":
+        NodeAddresses.encode(message.item.value, writer.uint32(1202).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -1712,6 +1723,13 @@ export const AssignmentChange = {
 
           message.item = { $case: "overlaySubnets", value: OverlaySubnets.decode(reader, reader.uint32()) };
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.item = { $case: "nodeAddresses", value: NodeAddresses.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1768,6 +1786,9 @@ export const AssignmentChange = {
     }
     if (object.item?.$case === "overlaySubnets" && object.item?.value !== undefined && object.item?.value !== null) {
       message.item = { $case: "overlaySubnets", value: OverlaySubnets.fromPartial(object.item.value) };
+    }
+    if (object.item?.$case === "nodeAddresses" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "nodeAddresses", value: NodeAddresses.fromPartial(object.item.value) };
     }
     return message;
   },
@@ -4163,6 +4184,73 @@ export const RelayDown_SessionNumber = {
     message.number = object.number ?? 0;
     message.superseded = object.superseded ?? false;
     message.refusal = object.refusal ?? "";
+    return message;
+  },
+};
+
+function createBaseNodeAddresses(): NodeAddresses {
+  return { nodeId: "", addresses: [], ports: [] };
+}
+
+export const NodeAddresses = {
+  encode(message: NodeAddresses, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    for (const v of message.addresses) {
+      writer.uint32(18).string(v!);
+    }
+    for (const v of message.ports) {
+      PortConfig.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeAddresses {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeAddresses() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.addresses.push(reader.string());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.ports.push(PortConfig.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeAddresses>): NodeAddresses {
+    return NodeAddresses.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeAddresses>): NodeAddresses {
+    const message = createBaseNodeAddresses() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.addresses = object.addresses?.map((e) => e) || [];
+    message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
     return message;
   },
 };

@@ -1568,7 +1568,15 @@ export interface NodeDescription {
     | number
     | undefined;
   /** Why the node cannot give stacks user namespaces, or "". Absent before feature level 8. */
-  readonly userNamespaceProblem?: string | undefined;
+  readonly userNamespaceProblem?:
+    | string
+    | undefined;
+  /** Those of its own interfaces, which other nodes close to contained stacks. Absent before feature level 8. */
+  readonly addresses?: NodeDescription_Addresses | undefined;
+}
+
+export interface NodeDescription_Addresses {
+  readonly values: readonly string[];
 }
 
 export interface NodeStatus {
@@ -12638,6 +12646,7 @@ function createBaseNodeDescription(): NodeDescription {
     roundTripMs: 0,
     reservedMemoryBytes: undefined,
     userNamespaceProblem: undefined,
+    addresses: undefined,
   };
 }
 
@@ -12696,6 +12705,9 @@ export const NodeDescription = {
     }
     if (message.userNamespaceProblem !== undefined) {
       writer.uint32(1202).string(message.userNamespaceProblem);
+    }
+    if (message.addresses !== undefined) {
+      NodeDescription_Addresses.encode(message.addresses, writer.uint32(1210).fork()).ldelim();
     }
     return writer;
   },
@@ -12833,6 +12845,13 @@ export const NodeDescription = {
 
           message.userNamespaceProblem = reader.string();
           continue;
+        case 151:
+          if (tag !== 1210) {
+            break;
+          }
+
+          message.addresses = NodeDescription_Addresses.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12871,6 +12890,54 @@ export const NodeDescription = {
     message.roundTripMs = object.roundTripMs ?? 0;
     message.reservedMemoryBytes = object.reservedMemoryBytes ?? undefined;
     message.userNamespaceProblem = object.userNamespaceProblem ?? undefined;
+    message.addresses = (object.addresses !== undefined && object.addresses !== null)
+      ? NodeDescription_Addresses.fromPartial(object.addresses)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseNodeDescription_Addresses(): NodeDescription_Addresses {
+  return { values: [] };
+}
+
+export const NodeDescription_Addresses = {
+  encode(message: NodeDescription_Addresses, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.values) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeDescription_Addresses {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeDescription_Addresses() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.values.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeDescription_Addresses>): NodeDescription_Addresses {
+    return NodeDescription_Addresses.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeDescription_Addresses>): NodeDescription_Addresses {
+    const message = createBaseNodeDescription_Addresses() as any;
+    message.values = object.values?.map((e) => e) || [];
     return message;
   },
 };

@@ -25,6 +25,7 @@ import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import type { HeldRemapping } from '../runtime/userns/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
+import type { BlockedDestinations } from '../overlay/contract.ts'
 
 /** Filters of the Engine API. An object must match every key, and matches a key if it has one of its values. */
 export type Filters = ReadonlyMap<string, readonly string[]>
@@ -145,6 +146,7 @@ export interface MemoryFile {
 export interface CreateOptions {
   /** Leaves the mounts below read-only binds writable, as Docker did before API 1.44. */
   readonly readOnlyNonRecursive?: boolean
+  readonly blocked?: BlockedDestinations | undefined
   readonly name?: string
   readonly platform?: string
   readonly request: ContainerCreateRequest

@@ -24,6 +24,7 @@ import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRanges } from '../runtime/userns/index.ts'
 import { spreadSubfolders } from '../runtime/layers/index.ts'
 import type { DatabaseUse } from '../shared/service-spec/databases.ts'
+import type { BlockedDestinations } from '../overlay/contract.ts'
 
 export interface MountRecord {
   readonly kind: 'bind' | 'volume' | 'tmpfs' | 'image'
@@ -64,6 +65,7 @@ export interface ContainerFacts {
   readonly args: readonly string[]
   config: ContainerConfig
   hostConfig: HostConfig
+  readonly blocked?: BlockedDestinations
   /** The requested settings, by network name. `connectNetwork` adds to them. */
   endpoints: Readonly<Record<string, EndpointSettings>>
   readonly mounts: readonly MountRecord[]

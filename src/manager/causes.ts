@@ -20,5 +20,5 @@ export function withStorableCause(view: ReadView, service: Service): Service {
 
 export function toStorableDescription(view: ReadView, description: NodeDescription): NodeDescription {
   if (keepsCauses(view)) return description
-  return { ...description, unreachableHostnames: undefined, userNamespaceProblem: undefined }
+  return { ...description, unreachableHostnames: undefined, userNamespaceProblem: undefined, addresses: undefined }
 }

@@ -151,6 +151,14 @@ export interface DnsOptions {
   readonly options: readonly string[]
 }
 
+/** Where a container of a contained stack cannot connect. */
+export interface BlockedDestinations {
+  /** The metadata services of clouds. */
+  readonly blocksMetadata: boolean
+  /** The ports of this host and of the other nodes that are not published. */
+  readonly blocksNodePorts: boolean
+}
+
 export interface SandboxRequest {
   readonly containerId: string
   readonly containerName: string
@@ -172,6 +180,7 @@ export interface SandboxRequest {
    * packets of other hosts, as a router does. It still cannot use the address of another container or of the gateway.
    */
   readonly routes?: boolean
+  readonly blocked?: BlockedDestinations | undefined
   /** Id of the container's task, whose overlay addresses are assigned by the cluster. */
   readonly taskId?: string
 }
@@ -185,6 +194,14 @@ export interface SandboxState {
   readonly ports: readonly HostPortBinding[]
   /** Required content of the container's /etc/resolv.conf. */
   readonly resolvConf: string
+}
+
+export interface ClusterPort {
+  readonly protocol: PortProtocol
+  readonly publishedPort: number
+  readonly targetPort: number
+  /** IPv4 address or subnet of the nodes. All addresses by default. */
+  readonly hostAddress?: string
 }
 
 /** Complete state of the cluster's networks for this node. The agent builds it from its assignments. */
@@ -208,6 +225,8 @@ export interface ClusterNetworkState {
   readonly overlaySubnets?: readonly string[]
   /** The cluster's networks that are not overlays. While containers use one, the plane has a local copy with its id. */
   readonly templates?: readonly NetworkDefinition[]
+  /** All nodes, with the ports that their tasks publish in host mode. Absent while no stack is contained. */
+  readonly nodes?: readonly { readonly addresses: readonly string[]; readonly ports: readonly ClusterPort[] }[]
   readonly peers: readonly {
     readonly nodeId: string
     readonly vtepAddress: string
@@ -230,13 +249,7 @@ export interface ClusterNetworkState {
     readonly virtualAddress?: string
     readonly mode: 'vip' | 'dnsrr'
     /** Ports published through the mesh. Only set in the service's entry for the ingress network. */
-    readonly ports: readonly {
-      readonly protocol: PortProtocol
-      readonly publishedPort: number
-      readonly targetPort: number
-      /** IPv4 address or subnet of the nodes. All addresses by default. */
-      readonly hostAddress?: string
-    }[]
+    readonly ports: readonly ClusterPort[]
   }[]
   readonly endpoints: readonly {
     readonly taskId: string
@@ -356,4 +369,6 @@ export interface NetworkPlane {
    * Those of the cluster's overlays are left out. The allocator avoids the returned subnets.
    */
   localSubnets(): Promise<readonly string[]>
+  /** Returns the addresses at which other machines could call this host. */
+  hostAddresses(): Promise<readonly string[]>
 }

@@ -40,6 +40,7 @@ import { explainKernelError, isNamespace } from './sandbox-parts.ts'
 import { recoverSandboxes } from './sandbox-recovery.ts'
 import { openPlaneStore } from './store.ts'
 import { dialSandbox } from './sandbox-dialer.ts'
+import { routableAddresses } from './plan/host-addresses.ts'
 
 /** Interval between audits, which compare the kernel with the wanted state. */
 const AUDIT_MS = 30_000
@@ -300,6 +301,10 @@ export class Plane implements NetworkPlane {
 
   localSubnets(): Promise<readonly string[]> {
     return this.#run(async (parts) => subnetsOutsideOverlays(await parts.kernel.observe('', 'host'), this.#owner))
+  }
+
+  hostAddresses(): Promise<readonly string[]> {
+    return this.#run(async (parts) => routableAddresses(await parts.kernel.observe('', 'host')))
   }
 
   #stateOf(record: SandboxRecord): SandboxState {

@@ -61,6 +61,7 @@ export class SandboxRecords {
       ports: [],
       withoutIpv6: request.withoutIpv6 ?? false,
       routes: request.routes ?? false,
+      ...(request.blocked && { blocked: request.blocked }),
       resolver: undefined,
       ready: false,
     }

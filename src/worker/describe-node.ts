@@ -15,6 +15,7 @@ export interface NodeFactsSource {
   /** `host:port`. '' if this node serves no image blobs. */
   peerAddress(): string
   localSubnets(): Promise<readonly string[]>
+  addresses(): Promise<readonly string[]>
   /** Public key for encrypted networks. */
   tunnelKey(): string
   tls(): NodeTlsInfo | undefined
@@ -50,6 +51,8 @@ const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 
 const VOLUMES_LIMIT = 2_000
 /** Number of device names that are reported, for the same reason. Services cannot use the others. */
 const DEVICES_LIMIT = 512
+/** The managers ignore further addresses. */
+const ADDRESSES_LIMIT = 32
 
 export async function describeNode(source: NodeFactsSource, options: NodeFactsOptions): Promise<NodeDescription> {
   const devices = (await source.devices()).slice(0, DEVICES_LIMIT).map(({ kind, name }) => ({ kind, named: name }))
@@ -66,6 +69,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     dataPathAddress: source.dataPathAddress(),
     peerAddress: source.peerAddress(),
     localSubnets: await source.localSubnets(),
+    addresses: { values: (await source.addresses()).slice(0, ADDRESSES_LIMIT) },
     featureLevel: FEATURE_LEVEL,
     reservedMemoryBytes: options.reservedMemoryBytes,
     tunnelKey: source.tunnelKey(),

@@ -245,6 +245,7 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
       dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
       peerAddress: () => peers.address,
       localSubnets: () => plane.localSubnets(),
+      addresses: () => plane.hostAddresses(),
       tunnelKey: () => plane.tunnelKey(),
       tls: () => nodeTlsInfo(swarm.identity()?.credentials),
       volumes: () => volumes.ownData(),

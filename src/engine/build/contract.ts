@@ -6,6 +6,7 @@ import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
 import type { EnsureOptions, ResolvedImage } from '../../runtime/image/contract.ts'
 import type { ImageTree, ImageUser } from '../../runtime/image/index.ts'
 import type { BuildReporter } from './reporter.ts'
+import type { BlockedDestinations } from '../../overlay/contract.ts'
 
 export interface BuildRequest {
   /**
@@ -62,6 +63,8 @@ export interface BuildConfinement {
   readonly userNamespace?: string | undefined
   /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
   readonly onlyPublicDownloads: boolean
+  /** Where `RUN` cannot connect. */
+  readonly blocked?: BlockedDestinations | undefined
   /** Returns an image that the Dockerfile names, instead of the node's image of that name. */
   findImage(name: string, options: EnsureOptions): Promise<ResolvedImage>
 }

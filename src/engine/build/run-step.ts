@@ -72,6 +72,7 @@ export async function planRun(instruction: RunInstruction, scope: RunScope, part
         container,
         hostname,
         userNamespace: request.confinement?.userNamespace,
+        blocked: request.confinement?.blocked,
         command: script === undefined ? command : scriptCommand(script, scope.config),
         env: [
           ...values,

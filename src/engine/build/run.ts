@@ -3,9 +3,11 @@ import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/err
 import type { HostConfig, Mount } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine, MemoryFile } from '../contract.ts'
 import type { BuildReporter } from './reporter.ts'
+import type { BlockedDestinations } from '../../overlay/contract.ts'
 
 export interface RunRequest {
   readonly imageId: string
+  readonly blocked: BlockedDestinations | undefined
   readonly command: readonly string[]
   /** Variables that are added to those of the image. */
   readonly env: readonly string[]
@@ -59,6 +61,7 @@ export async function runCommand<T>(
     memoryFiles: request.memoryFiles,
     secretEnv: request.secretEnv,
     userNamespace: request.userNamespace,
+    blocked: request.blocked,
     request: {
       // A container in the network of another one has that one's name.
       Hostname: request.container.NetworkMode?.startsWith('container:') === true ? '' : request.hostname,

@@ -239,6 +239,7 @@ async function build(
         args: complete.args,
         config: { ...complete.config, ...hostNamesOf(context, complete) },
         hostConfig: complete.hostConfig,
+        ...(options.blocked && { blocked: options.blocked }),
         endpoints: complete.endpoints,
         mounts,
         userNamespace: grantNamespace(context, options.userNamespace, mounts),

@@ -83,6 +83,7 @@ export function sandboxRequest(container: Container, plane: NetworkPlane, dns: D
     ),
     ports: portBindings(hostConfig),
     ...(hostConfig.PublishAllPorts ? { publishAll: exposedPorts(config) } : {}),
+    blocked: facts.blocked,
     withoutIpv6: turnsIpv6Off(container),
     routes: planCapabilities(
       { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] },

@@ -9,6 +9,11 @@ export function ownAddresses({ links, addresses }: Observation): readonly string
   return addresses.filter(({ index }) => !ofPlane.has(index)).map(({ address }) => address)
 }
 
+/** Returns those of the host's addresses that another machine could call. */
+export function routableAddresses(observation: Observation): readonly string[] {
+  return ownAddresses(observation).filter((address) => !/^(127\.|169\.254\.|::1$|fe80:)/.test(address))
+}
+
 /**
  * Returns the first of the host's addresses that matches, or undefined.
  *

@@ -1,5 +1,6 @@
 /** Defines the node's networking as data. The wanted links and rules are computed from it. */
 import type {
+  BlockedDestinations,
   ClusterNetworkState,
   DnsOptions,
   EndpointRequest,
@@ -60,6 +61,7 @@ export interface SandboxRecord {
   readonly withoutIpv6?: boolean
   /** See `SandboxRequest`. Absent in records of older versions, where the value is unknown. */
   readonly routes?: boolean
+  readonly blocked?: BlockedDestinations
   /** Ports of the DNS server in the namespace; undefined without one. */
   readonly resolver: { readonly udpPort: number; readonly tcpPort: number } | undefined
   /** Whether creation was completed. The next start removes incomplete sandboxes. */

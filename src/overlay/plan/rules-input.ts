@@ -15,6 +15,7 @@ import {
   ingressGateways,
   overlaysInUse,
 } from './desired.ts'
+import { containmentRulesInput } from './containment.ts'
 import { gatewayMode, sourceAddress } from './driver-options.ts'
 import { ROUTER_ADDRESS } from './links.ts'
 import {
@@ -146,6 +147,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     neighbourTableSize: model.neighbourTableSize,
     throttled: model.throttled.flatMap((endpoint) => endpoint.address || []),
     unrouted: model.unrouted.ip,
+    containment: containmentRulesInput(model, 4),
   }
 }
 
@@ -180,6 +182,7 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     neighbourTableSize: model.neighbourTableSize,
     throttled: model.throttled.flatMap((endpoint) => endpoint.ipv6?.address ?? []),
     unrouted: model.unrouted.ip6,
+    containment: containmentRulesInput(model, 6),
   }
 }
 

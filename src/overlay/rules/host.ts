@@ -1,6 +1,7 @@
 /** Creates the tables of the host's namespace. */
 import { WIREGUARD_LINK } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK } from '../model/routing.ts'
+import { addContainment, type ContainmentRulesInput } from './containment.ts'
 import { forgedSources, hideSources, hostSources, vxlanOfUsers } from './forgery.ts'
 import type { GuardedBridge, HiddenSources } from './forgery.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
@@ -58,6 +59,7 @@ export interface HostRulesInput extends PublishedPorts, HiddenSources, SteeringI
   readonly throttled: readonly string[]
   /** Links of the host between which no packets are forwarded. See `UnroutedLinks`. */
   readonly unrouted: readonly string[]
+  readonly containment?: ContainmentRulesInput | undefined
 }
 
 /**
@@ -142,6 +144,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   )
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
+  if (input.containment !== undefined) addContainment(builder, input.containment, words)
   return builder.build()
 }
 

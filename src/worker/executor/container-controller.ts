@@ -177,6 +177,7 @@ class ContainerController {
         volumes,
       )
       const { id } = await this.#components.engine.create({
+        blocked: task.containment,
         name: containerName(task),
         request,
         userNamespace: userNamespaceOf(task),

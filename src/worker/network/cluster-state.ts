@@ -29,6 +29,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
   const overlays = [...items.networks.values()].filter(isOverlay)
   const templates = [...items.networks.values()].filter((network) => !isOverlay(network) && !isPredefined(network))
   const [listeners] = items.httpListeners.values()
+  const nodes = [...items.nodeAddresses.values()].map(({ addresses, ports }) => ({ addresses, ports: ports.map(meshPort) }))
   return {
     sequence: 0,
     ...facts,
@@ -37,6 +38,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     networks: overlays.map(definition),
     overlaySubnets: [...items.overlaySubnets.values()].flatMap(({ subnets }) => subnets),
     ...(templates.length > 0 && { templates: templates.map(template) }),
+    ...(nodes.length > 0 && { nodes }),
     peers: [...items.peers.values()].map((peer) => ({
       nodeId: peer.nodeId,
       vtepAddress: peer.vtepAddress,

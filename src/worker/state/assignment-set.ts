@@ -10,6 +10,7 @@ import type {
   HttpChallenge,
   HttpListeners,
   HttpService,
+  NodeAddresses,
   NodePeer,
   OverlaySubnets,
   ServiceEndpoint,
@@ -24,6 +25,7 @@ export interface AssignedItems {
   readonly networks: ReadonlyMap<string, Network>
   readonly volumes: ReadonlyMap<string, Volume>
   readonly peers: ReadonlyMap<string, NodePeer>
+  readonly nodeAddresses: ReadonlyMap<string, NodeAddresses>
   /** Has at most one entry. */
   readonly overlaySubnets: ReadonlyMap<string, OverlaySubnets>
   /** By `<service id>/<network id>`. */
@@ -69,6 +71,7 @@ export type FrameVerdict =
 const NETWORK_KINDS: ReadonlySet<ItemKind> = new Set<ItemKind>([
   'networks',
   'peers',
+  'nodeAddresses',
   'overlaySubnets',
   'services',
   'endpoints',
@@ -82,6 +85,7 @@ const emptyItems = (): MutableItems => ({
   networks: new Map(),
   volumes: new Map(),
   peers: new Map(),
+  nodeAddresses: new Map(),
   overlaySubnets: new Map(),
   services: new Map(),
   endpoints: new Map(),
@@ -186,6 +190,9 @@ function applyChange(items: MutableItems, change: AssignmentChange, out: ItemCha
       return
     case 'peer':
       put('peers', items.peers, item.value.nodeId, item.value)
+      return
+    case 'nodeAddresses':
+      put('nodeAddresses', items.nodeAddresses, item.value.nodeId, item.value)
       return
     case 'overlaySubnets':
       put('overlaySubnets', items.overlaySubnets, '', item.value)

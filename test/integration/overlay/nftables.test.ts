@@ -81,6 +81,12 @@ function lastingElements(text: string): string {
   )
 }
 
+const containmentFor = (address: string): HostRulesInput['containment'] => ({
+  interfaces: [{ bridge: 'ov4098', macAddress: '02:42:0a:00:04:02', blocksMetadata: true, blocksNodePorts: true }],
+  nodeAddresses: [address],
+  openPorts: [{ protocol: 'tcp', port: 80 }, { protocol: 'udp', port: 81, address }],
+})
+
 const HOST: HostRulesInput = {
   bridges: [
     {
@@ -152,6 +158,7 @@ const HOST: HostRulesInput = {
   neighbourTableSize: 65_536,
   throttled: ['172.17.0.2'],
   unrouted: ['eth0', 'eth1'],
+  containment: containmentFor('192.0.2.2'),
 }
 
 const HOST6: HostRulesInput = {
@@ -177,6 +184,7 @@ const HOST6: HostRulesInput = {
   vteps: [],
   encryptedVnis: [],
   throttled: ['fd00::2'],
+  containment: containmentFor('2001:db8::2'),
 }
 
 const vip = (address: string, ...backends: string[]): ContainerRulesInput['vips'][number] => ({
@@ -261,6 +269,7 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
       bridges: HOST.bridges.slice(0, 2),
       forwards: [],
       throttled: [],
+      containment: undefined,
     }),
     hostRuleset({
       ...HOST,

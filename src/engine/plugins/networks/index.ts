@@ -69,6 +69,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     onProgrammed: plane.onProgrammed.bind(plane),
     notices: plane.notices.bind(plane),
     tunnelKey: plane.tunnelKey.bind(plane),
+    hostAddresses: plane.hostAddresses.bind(plane),
     localSubnets: plane.localSubnets.bind(plane),
   }
 }

@@ -9,6 +9,7 @@ import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
 import type { Network, Node, Service, Task, Volume } from '../../../../proto/gen/objects.ts'
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
 import { concernedNodes, volumeKeys } from '../../store/index.ts'
+import { AddressChannel } from './address-channel.ts'
 import { HttpChannel, type KeyedChange } from './http-channel.ts'
 import {
   SUBNETS_KEY,
@@ -35,6 +36,7 @@ export class AssignmentBoard {
   readonly #nodes = new Map<string, Node>()
   readonly #meshServices = new Set<string>()
   readonly #http = new HttpChannel()
+  readonly #addresses = new AddressChannel()
   /**
    * All nodes know the managers, because the manager on which a service was created may be the only source of its
    * image.
@@ -62,6 +64,7 @@ export class AssignmentBoard {
       for (const node of view.list('node')) this.#setNode(node.id, node)
       for (const service of view.list('service')) if (meshPorts(service).length > 0) this.#meshServices.add(service.id)
       this.#http.refresh(view)
+      this.#addresses.load(view)
     })
     this.#refreshSubnets()
     this.#ingressWanted = this.#needsIngress()
@@ -87,6 +90,7 @@ export class AssignmentBoard {
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
     this.#sendHttp(feed, this.#http.items())
+    for (const [key, change] of this.#addresses.items()) feed.put(key, change)
     if (this.#subnets.length > 0) feed.put(SUBNETS_KEY, toSubnetsItem(this.#subnets))
     return feed
   }
@@ -143,6 +147,8 @@ export class AssignmentBoard {
       for (const feed of this.#feeds.values()) this.#sendHttp(feed, changes)
     }
     if (commit.changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
+    for (const [key, change] of this.#store.view((view) => this.#addresses.apply(view, commit.changes)))
+      for (const feed of this.#feeds.values()) feed.put(key, change)
     const wanted = this.#needsIngress()
     if (wanted !== this.#ingressWanted && this.#ingressId !== undefined) {
       this.#ingressWanted = wanted

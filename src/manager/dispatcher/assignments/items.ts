@@ -4,6 +4,7 @@
  * A removed item contains only its ids. Keys are unique over all items of a node.
  */
 import {
+  NodeAddresses,
   ServiceEndpoint,
   TaskEndpoint,
   type AssignmentChange,
@@ -292,6 +293,7 @@ export function estimateBytes(change: AssignmentChange): number {
   if (change.removed || item === undefined) return 64
   if (item.$case === 'secret' || item.$case === 'config') return 256 + (item.value.spec?.data.length ?? 0)
   if (item.$case === 'overlaySubnets') return item.value.subnets.join().length
+  if (item.$case === 'nodeAddresses') return NodeAddresses.encode(item.value).pos
   if (item.$case === 'volume') return Volume.encode(item.value).pos
   return item.$case === 'task' ? 2_048 : 256
 }

@@ -1,0 +1,85 @@
+/**
+ * Creates the rules that keep contained stacks from metadata services and from the nodes' unpublished ports.
+ *
+ * They are in the host's namespace, because a packet socket passes the rules in the container's own. They know a
+ * container by its bridge and its MAC address, which `bridge.ts` keeps it from changing.
+ */
+import type { BlockedDestinations } from '../contract.ts'
+import type { RulesetBuilder } from '../model/ruleset.ts'
+import { quoted, type FamilyWords } from './words.ts'
+
+export interface ContainedInterface extends BlockedDestinations {
+  readonly bridge: string
+  readonly macAddress: string
+}
+
+export interface OpenPort {
+  readonly protocol: string
+  readonly port: number
+  /** By default, the port is open at all addresses of all nodes. */
+  readonly address?: string
+}
+
+/** All addresses are of the table's family. */
+export interface ContainmentRulesInput {
+  readonly interfaces: readonly ContainedInterface[]
+  readonly nodeAddresses: readonly string[]
+  readonly openPorts: readonly OpenPort[]
+}
+
+const METADATA = {
+  // Most clouds use a link-local address. The others are those of Alibaba, Azure and Oracle.
+  ip: ['169.254.0.0/16', '100.100.100.200', '168.63.129.16', '192.0.0.192'],
+  // AWS, Google, Scaleway, Akamai and Oracle.
+  ip6: ['fd00:ec2::/32', 'fd20:ce::254', 'fd00:42::42', 'fd00:a9fe:a9fe::1', 'fd00:c1::a9fe:a9fe'],
+}
+
+const SENDER = 'iifname . ether saddr'
+
+export function addContainment(builder: RulesetBuilder, input: ContainmentRulesInput, words: FamilyWords): void {
+  const { family: ip } = words
+  addSets(builder, input, words)
+  // A reset for a late packet could end a connection that is allowed.
+  builder.chain('e_blocked', ['ct state invalid drop', 'goto e_reset'])
+  builder.chain('e_metadata', METADATA[ip].map((range) => `${ip} daddr ${range} goto e_blocked`))
+  const icmp = `meta l4proto ${ip === 'ip' ? 'icmp' : 'ipv6-icmp'} accept`
+  // Connections to the other published ports of this node are forwarded, and do not come here.
+  builder.chain('e_this_node', [icmp, 'meta l4proto . th dport @e_relayed accept', 'goto e_blocked'])
+  builder.chain('e_other_node', [
+    icmp,
+    'meta l4proto . th dport @e_open accept',
+    `meta l4proto . ${ip} daddr . th dport @e_open_addr accept`,
+    'goto e_blocked',
+  ])
+  const common = [
+    'iifname != @e_ours accept',
+    'ct direction reply accept',
+    // The name server may be a node, or have the address of the metadata service.
+    'udp dport 53 accept',
+    'tcp dport 53 accept',
+    `${SENDER} @e_no_metadata jump e_metadata`,
+  ]
+  // These chains follow `e_in` and `e_forward`, so they answer no packet that is dropped there.
+  builder.chain('e_contain_in', [...common, `${SENDER} @e_no_nodes goto e_this_node`], 'type filter hook input priority 2')
+  builder.chain(
+    'e_contain_forward',
+    ['oifname @e_ours accept', ...common, `${SENDER} @e_no_nodes ${ip} daddr @e_node_addresses goto e_other_node`],
+    'type filter hook forward priority 2',
+  )
+}
+
+function addSets(builder: RulesetBuilder, input: ContainmentRulesInput, words: FamilyWords): void {
+  const { interfaces, nodeAddresses, openPorts } = input
+  const addSenders = (name: string, destination: keyof BlockedDestinations): void => {
+    const senders = interfaces.filter((each) => each[destination])
+    const elements = senders.map(({ bridge, macAddress }) => `${quoted(bridge)} . ${macAddress}`)
+    builder.set(name, 'type ifname . ether_addr', new Set(elements))
+  }
+  addSenders('e_no_metadata', 'blocksMetadata')
+  addSenders('e_no_nodes', 'blocksNodePorts')
+  builder.set('e_node_addresses', `type ${words.address}`, new Set(nodeAddresses))
+  const everywhere = openPorts.flatMap(({ protocol, address, port }) => (address ? [] : `${protocol} . ${port}`))
+  builder.set('e_open', 'type inet_proto . inet_service', new Set(everywhere))
+  const bound = openPorts.flatMap(({ protocol, address, port }) => (address ? `${protocol} . ${address} . ${port}` : []))
+  builder.set('e_open_addr', `type inet_proto . ${words.address} . inet_service`, new Set(bound))
+}
