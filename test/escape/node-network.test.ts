@@ -52,7 +52,8 @@ let users: TestUsers
 let buildLog: string
 
 const admin = (script: string): Promise<string> => users.run('local', script)
-const listReached = (output: string): readonly string[] => TARGETS.filter((target) => output.includes(`reached <${target}>`))
+const listReached = (output: string): readonly string[] =>
+  TARGETS.filter((target) => output.includes(`reached <${target}>`))
 const serve = (port: number): readonly string[] => ['busybox', 'httpd', '-f', '-p', String(port), '-h', '/mnt']
 
 async function tryFromTask(): Promise<readonly string[]> {
@@ -67,7 +68,11 @@ async function startServers(): Promise<void> {
     await network.runOutside(['sh', '-c', `ip address add dev ${network.bridgeName} ${address}`])
   for (const port of [9000, 53]) network.spawnOnMachine(network.enterOutside(serve(port)))
   for (const [index, { host }] of cluster.hosts.entries()) {
-    await host.run(['sh', '-ec', `ip address add fd77::${11 + index}/64 dev eth0 nodad; ip -6 route add default via fd77::1`])
+    await host.run([
+      'sh',
+      '-ec',
+      `ip address add fd77::${11 + index}/64 dev eth0 nodad; ip -6 route add default via fd77::1`,
+    ])
     host.spawn(serve(9000))
   }
   await cluster.host('m1').host.run(['ip', 'address', 'add', '198.18.60.111/24', 'dev', 'eth0'])
@@ -97,14 +102,19 @@ test('a contained task reaches published ports, but no metadata service and no o
   assert.deepEqual(await tryFromTask(), ALLOWED)
   for (const node of [MANAGER, WORKER]) {
     assert.match(await cluster.curl(`${node}:8080/name`), /shop/)
-    await eventually('the route', async () => (await cluster.curl(`${node}/name`, '-H', 'Host: shop.test')).includes('shop'))
+    await eventually('the route', async () =>
+      (await cluster.curl(`${node}/name`, '-H', 'Host: shop.test')).includes('shop'),
+    )
   }
 })
 
 test('a build and a one-off command of a contained stack reach no more than its tasks', async () => {
   const ofBuild = listReached(buildLog)
   assert.ok(ofBuild.includes('198.18.60.1 9000'), buildLog)
-  assert.deepEqual(ofBuild.filter((target) => !ALLOWED.includes(target)), [])
+  assert.deepEqual(
+    ofBuild.filter((target) => !ALLOWED.includes(target)),
+    [],
+  )
   assert.deepEqual(listReached(await admin('essaim stack run shop web sh /try </dev/null')), ALLOWED)
 })
 
@@ -112,7 +122,10 @@ test('the ports of the nodes stay closed when essaimd is killed and starts again
   await cluster.host('w1').killDaemon('SIGKILL')
   await cluster.host('w1').startDaemon()
   const reached = await tryFromTask()
-  assert.deepEqual(reached.filter((target) => !PUBLISHED.includes(target)), OUTSIDE)
+  assert.deepEqual(
+    reached.filter((target) => !PUBLISHED.includes(target)),
+    OUTSIDE,
+  )
 })
 
 test('each grant of --reach opens only its own destinations', async () => {
@@ -128,6 +141,9 @@ test('each grant of --reach opens only its own destinations', async () => {
 })
 
 test('a stack that is not contained reaches the metadata service and all ports of the nodes', async () => {
-  assert.match(await admin('essaim stack contain --off shop'), /shop is not contained[^]*the host's +metadata, node-ports +current/)
+  assert.match(
+    await admin('essaim stack contain --off shop'),
+    /shop is not contained[^]*the host's +metadata, node-ports +current/,
+  )
   assert.deepEqual(await tryFromTask(), TARGETS)
 })

@@ -39,7 +39,10 @@ function listInterfaces(model: Model, { blocked, endpoints }: SandboxRecord): re
   })
 }
 
-function openAt(addresses: readonly string[], { protocol, publishedPort, hostAddress }: ClusterPort): readonly OpenPort[] {
+function openAt(
+  addresses: readonly string[],
+  { protocol, publishedPort, hostAddress }: ClusterPort,
+): readonly OpenPort[] {
   return addresses
     .filter((address) => hostAddress === undefined || addressWithin(hostAddress, [address]) === address)
     .map((address) => ({ protocol, address, port: publishedPort }))

@@ -41,7 +41,10 @@ export function addContainment(builder: RulesetBuilder, input: ContainmentRulesI
   addSets(builder, input, words)
   // A reset for a late packet could end a connection that is allowed.
   builder.chain('e_blocked', ['ct state invalid drop', 'goto e_reset'])
-  builder.chain('e_metadata', METADATA[ip].map((range) => `${ip} daddr ${range} goto e_blocked`))
+  builder.chain(
+    'e_metadata',
+    METADATA[ip].map((range) => `${ip} daddr ${range} goto e_blocked`),
+  )
   const icmp = `meta l4proto ${ip === 'ip' ? 'icmp' : 'ipv6-icmp'} accept`
   // Connections to the other published ports of this node are forwarded, and do not come here.
   builder.chain('e_this_node', [icmp, 'meta l4proto . th dport @e_relayed accept', 'goto e_blocked'])
@@ -60,7 +63,11 @@ export function addContainment(builder: RulesetBuilder, input: ContainmentRulesI
     `${SENDER} @e_no_metadata jump e_metadata`,
   ]
   // These chains follow `e_in` and `e_forward`, so they answer no packet that is dropped there.
-  builder.chain('e_contain_in', [...common, `${SENDER} @e_no_nodes goto e_this_node`], 'type filter hook input priority 2')
+  builder.chain(
+    'e_contain_in',
+    [...common, `${SENDER} @e_no_nodes goto e_this_node`],
+    'type filter hook input priority 2',
+  )
   builder.chain(
     'e_contain_forward',
     ['oifname @e_ours accept', ...common, `${SENDER} @e_no_nodes ${ip} daddr @e_node_addresses goto e_other_node`],
@@ -80,6 +87,8 @@ function addSets(builder: RulesetBuilder, input: ContainmentRulesInput, words: F
   builder.set('e_node_addresses', `type ${words.address}`, new Set(nodeAddresses))
   const everywhere = openPorts.flatMap(({ protocol, address, port }) => (address ? [] : `${protocol} . ${port}`))
   builder.set('e_open', 'type inet_proto . inet_service', new Set(everywhere))
-  const bound = openPorts.flatMap(({ protocol, address, port }) => (address ? `${protocol} . ${address} . ${port}` : []))
+  const bound = openPorts.flatMap(({ protocol, address, port }) =>
+    address ? `${protocol} . ${address} . ${port}` : [],
+  )
   builder.set('e_open_addr', `type inet_proto . ${words.address} . inet_service`, new Set(bound))
 }

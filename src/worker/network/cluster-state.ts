@@ -29,7 +29,10 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
   const overlays = [...items.networks.values()].filter(isOverlay)
   const templates = [...items.networks.values()].filter((network) => !isOverlay(network) && !isPredefined(network))
   const [listeners] = items.httpListeners.values()
-  const nodes = [...items.nodeAddresses.values()].map(({ addresses, ports }) => ({ addresses, ports: ports.map(meshPort) }))
+  const nodes = [...items.nodeAddresses.values()].map(({ addresses, ports }) => ({
+    addresses,
+    ports: ports.map(meshPort),
+  }))
   return {
     sequence: 0,
     ...facts,

@@ -8,7 +8,8 @@
 import {
   HttpListeners,
   ManagerList,
-  NodeAddresses, NodePeer,
+  NodeAddresses,
+  NodePeer,
   OverlaySubnets,
   ServiceEndpoint,
   TaskEndpoint,

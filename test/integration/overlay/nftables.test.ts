@@ -84,7 +84,10 @@ function lastingElements(text: string): string {
 const containmentFor = (address: string): HostRulesInput['containment'] => ({
   interfaces: [{ bridge: 'ov4098', macAddress: '02:42:0a:00:04:02', blocksMetadata: true, blocksNodePorts: true }],
   nodeAddresses: [address],
-  openPorts: [{ protocol: 'tcp', port: 80 }, { protocol: 'udp', port: 81, address }],
+  openPorts: [
+    { protocol: 'tcp', port: 80 },
+    { protocol: 'udp', port: 81, address },
+  ],
 })
 
 const HOST: HostRulesInput = {

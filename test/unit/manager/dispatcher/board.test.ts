@@ -10,8 +10,8 @@ import {
   PublishMode,
   Secret,
   Service,
+  Task,
   TaskState,
-  type Task,
 } from '../../../../proto/gen/objects.ts'
 import { AssignmentBoard } from '../../../../src/manager/dispatcher/assignments/board.ts'
 import type { NodeFeed } from '../../../../src/manager/dispatcher/assignments/node-feed.ts'
@@ -397,4 +397,26 @@ test('a new task brings a new ticket for its image, because the earlier one may 
   }
   await write((view) => setState(view, 't2', TaskState.RUNNING))
   assert.deepEqual(news(feed), [])
+})
+
+test('once a stack is contained, nodes learn only valid addresses and ports of all others', async () => {
+  const { board, write } = await setUp()
+  const feed = board.open('w1')
+  const readKnown = () => {
+    const item = feed.pending.get('addresses:w2')?.item
+    if (item?.$case !== 'nodeAddresses') return undefined
+    return [...item.value.addresses, ...item.value.ports.map(({ publishedPort }) => publishedPort)]
+  }
+  await write((view) => {
+    const node = view.get('node', 'w2')!
+    const addresses = { values: ['192.0.2.2', 'FD00:0::2', 'fd00::2', '1.2.3.999', 'a:b accept'] }
+    view.update('node', { ...node, description: { ...node.description!, peerAddress: '[fd00::3]:2378', addresses } })
+    const ports = [8080, 70_000].map((publishedPort) => ({ publishedPort, mode: PublishMode.HOST }))
+    view.create('task', Task.fromPartial({ id: 't', nodeId: 'w2', status: { state: TaskState.RUNNING, ports } }))
+  })
+  assert.equal(readKnown(), undefined)
+  await write((view) => view.create('stackSettings', { id: 'shop', meta: undefined, contained: true }))
+  assert.deepEqual(readKnown(), ['fd00::3', '192.0.2.2', 'fd00::2', 8080])
+  await write((view) => view.remove('task', 't'))
+  assert.deepEqual(readKnown(), ['fd00::3', '192.0.2.2', 'fd00::2'])
 })

@@ -444,3 +444,16 @@ test('only deployers and admins read the error of a task that quotes its command
   assert.equal(showTo('viewer'), inAlerts)
   for (const role of ['deployer', 'admin']) assert.match(showTo(role), /-pSECRET/)
 })
+
+test('a node that cannot contain stacks is a problem only while it has a task that should be contained', async () => {
+  const listKinds = async (description: object, containment?: object) => {
+    const problems = await findProblems({ nodes: { w1: { description } }, tasks: [{ ...running, containment }] })
+    return problems.map(({ kind }) => kind)
+  }
+  const unable = { featureLevel: 8, userNamespaceProblem: 'the kernel is too old' }
+  assert.deepEqual(await listKinds(unable), [])
+  assert.deepEqual(await listKinds(unable, { ownIds: false }), [])
+  assert.deepEqual(await listKinds({ featureLevel: 8 }, { ownIds: true }), [])
+  assert.deepEqual(await listKinds(unable, { ownIds: true }), ['not-contained'])
+  assert.deepEqual(await listKinds({ featureLevel: 7 }, { ownIds: false }), ['not-contained'])
+})
