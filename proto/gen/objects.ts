@@ -1632,6 +1632,18 @@ export interface Node {
   readonly volumesReportedAt: number;
   /** Set while `essaim node reboot` has taken the node. It gets no new tasks then, whatever its availability says. */
   readonly eviction?: Eviction | undefined;
+  readonly left?: LeftFolders | undefined;
+}
+
+/** The host folders that removed services have used on a node (src/manager/left-folders.ts), the oldest first. */
+export interface LeftFolders {
+  readonly folders: readonly LeftFolders_Folder[];
+}
+
+export interface LeftFolders_Folder {
+  readonly serviceName: string;
+  /** As in `DataPlace`. */
+  readonly source: string;
 }
 
 export interface IpamConfig {
@@ -13212,6 +13224,7 @@ function createBaseNode(): Node {
     ordinal: 0,
     volumesReportedAt: 0,
     eviction: undefined,
+    left: undefined,
   };
 }
 
@@ -13252,6 +13265,9 @@ export const Node = {
     }
     if (message.eviction !== undefined) {
       Eviction.encode(message.eviction, writer.uint32(482).fork()).ldelim();
+    }
+    if (message.left !== undefined) {
+      LeftFolders.encode(message.left, writer.uint32(490).fork()).ldelim();
     }
     return writer;
   },
@@ -13347,6 +13363,13 @@ export const Node = {
 
           message.eviction = Eviction.decode(reader, reader.uint32());
           continue;
+        case 61:
+          if (tag !== 490) {
+            break;
+          }
+
+          message.left = LeftFolders.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13383,6 +13406,110 @@ export const Node = {
     message.eviction = (object.eviction !== undefined && object.eviction !== null)
       ? Eviction.fromPartial(object.eviction)
       : undefined;
+    message.left = (object.left !== undefined && object.left !== null)
+      ? LeftFolders.fromPartial(object.left)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseLeftFolders(): LeftFolders {
+  return { folders: [] };
+}
+
+export const LeftFolders = {
+  encode(message: LeftFolders, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.folders) {
+      LeftFolders_Folder.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): LeftFolders {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseLeftFolders() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.folders.push(LeftFolders_Folder.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<LeftFolders>): LeftFolders {
+    return LeftFolders.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LeftFolders>): LeftFolders {
+    const message = createBaseLeftFolders() as any;
+    message.folders = object.folders?.map((e) => LeftFolders_Folder.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseLeftFolders_Folder(): LeftFolders_Folder {
+  return { serviceName: "", source: "" };
+}
+
+export const LeftFolders_Folder = {
+  encode(message: LeftFolders_Folder, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceName !== "") {
+      writer.uint32(10).string(message.serviceName);
+    }
+    if (message.source !== "") {
+      writer.uint32(18).string(message.source);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): LeftFolders_Folder {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseLeftFolders_Folder() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceName = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.source = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<LeftFolders_Folder>): LeftFolders_Folder {
+    return LeftFolders_Folder.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LeftFolders_Folder>): LeftFolders_Folder {
+    const message = createBaseLeftFolders_Folder() as any;
+    message.serviceName = object.serviceName ?? "";
+    message.source = object.source ?? "";
     return message;
   },
 };

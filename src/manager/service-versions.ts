@@ -5,6 +5,7 @@
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
 import { keepsCauses } from './causes.ts'
+import { recordLeftFolders } from './left-folders.ts'
 import { isSameService } from './task-rules/same-spec.ts'
 import { containerOf } from './service-state.ts'
 import type { ReadView, WriteView } from './store/contract.ts'
@@ -50,6 +51,8 @@ export function writeService(
 }
 
 export function removeService(view: WriteView, id: string): void {
+  const service = view.get('service', id)
+  if (service !== undefined) recordLeftFolders(view, service)
   view.remove('service', id)
   if (view.get('serviceVersions', id) !== undefined) view.remove('serviceVersions', id)
 }

@@ -36,7 +36,7 @@ import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { authorOf, recordAuthors } from './authors.ts'
-import { withInheritedDatabase } from '../volumes/index.ts'
+import { withInheritedPlaces } from '../volumes/index.ts'
 import { keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
 import { ListFilters } from './filters.ts'
@@ -145,7 +145,7 @@ export function addService(
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const service = withInheritedDatabase(view, { ...newService(id, accepted, change.atMs), ...traits })
+  const service = withInheritedPlaces(view, { ...newService(id, accepted, change.atMs), ...traits })
   requireIngress(view, service)
   checkHttpPorts(view, service)
   const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]

@@ -22,7 +22,7 @@ export {
   type PointObstacle,
   type PointProgress,
 } from './points.ts'
-export { findEarlierDatabase, listPlaces, withInheritedDatabase, withPermissionToLeave } from './places.ts'
+export { findEarlierDatabase, listPlaces, withInheritedPlaces, withPermissionToLeave } from './places.ts'
 export { describeLostDatabase, findLeftFolder, listHiddenFolders, listLeftMounts, type IsEmpty } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'

@@ -16,10 +16,11 @@ import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { DATA_PLACES_LEVEL } from '../../shared/base/feature-level.ts'
 import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
+import { listLeftFolders } from '../left-folders.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { hasSeveralTasks } from './databases.ts'
-import { expandFor, GLOBAL_SLOT, listVolumeNames, movePolicyOf, nameOfNode, writableMounts } from './mounts.ts'
+import { expandFor, GLOBAL_SLOT, listVolumeNames, movePolicyOf, nameOfNode, toUser, writableMounts } from './mounts.ts'
 import type { VolumeUser } from './mounts.ts'
 
 /** Further places of a service are not recorded. They are part of the service, which is written often. */
@@ -113,11 +114,21 @@ export function withPermissionToLeave(service: Service, mayLeave: boolean): Serv
   return { ...service, data: { places: service.data.places.map((place) => ({ ...place, mayLeave })) } }
 }
 
-/** Gives a new service the database that a removed service has left in its volume, as after `stack rm`. */
-export function withInheritedDatabase(view: ReadView, service: Service): Service {
+/** Gives a new service the database in a volume and the host folders that a removed one has left, as after `stack rm`. */
+export function withInheritedPlaces(view: ReadView, service: Service): Service {
+  const database = findLeftDatabase(view, service)
+  const folders = listLeftFolders(view, service).filter(({ nodeId, slot, source }) => {
+    const node = view.get('node', nodeId)
+    return node !== undefined && mountsSource(toUser(service, slot), node, source)
+  })
+  const mayLeave = movePolicyOf(service) === 'empty'
+  const places = database ? [database, ...folders] : folders
+  return places.length === 0 ? service : withPermissionToLeave({ ...service, data: { places } }, mayLeave)
+}
+
+function findLeftDatabase(view: ReadView, service: Service): DataPlace | undefined {
   const isAbandoned = ({ claims }: Volume): boolean =>
     claims.some(({ serviceName }) => view.byName('service', serviceName).length === 0)
   const volumes = [...listVolumeNames(service)].flatMap((name) => view.byName('volume', name))
-  const place = volumes.find((volume) => volume.database?.slot === 1 && isAbandoned(volume))?.database
-  return place ? { ...service, data: { places: [{ ...place, mayLeave: movePolicyOf(service) === 'empty' }] } } : service
+  return volumes.find((volume) => volume.database?.slot === 1 && isAbandoned(volume))?.database
 }

@@ -3,10 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { DataPlace, Mount, MountType, type Service } from '../../../../proto/gen/objects.ts'
+import { removeService } from '../../../../src/manager/service-versions.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { bindingOf, describeLostDatabase, findEarlierDatabase } from '../../../../src/manager/volumes/index.ts'
 import { findLeftFolder, listHiddenFolders, listLeftMounts } from '../../../../src/manager/volumes/index.ts'
-import { recordPlaces } from '../../../../src/manager/volumes/places.ts'
+import { recordPlaces, withInheritedPlaces } from '../../../../src/manager/volumes/places.ts'
 import { node, service, storeWith, task, volume, type ServiceFacts, type World } from './world.ts'
 
 const DATABASE = { kind: 'postgres', source: 'data', path: '/data', isDeclared: true, version: '15' }
@@ -57,6 +58,19 @@ test('a task returns to the node of its host folder, unless that node is drained
   )
   assert.equal(boundTo(), '')
 })
+
+for (const [source, constraints, nodeId] of [
+  ['/srv', [], 'a'],
+  ['/srv', ['node.hostname==b'], ''],
+  ['/other', [], ''],
+] as const)
+  test(`after a removal, a service with ${source} and [${constraints.join()}] is bound to "${nodeId}"`, async () => {
+    const { store } = await report(withMount('/srv', '/data'), { source: '/srv' })
+    const next = withMount(source, '/data', [], { constraints })
+    await store.update((view) => removeService(view, 'app'))
+    await store.update((view) => view.create('service', withInheritedPlaces(view, next)))
+    assert.equal(store.view((view) => bindingOf(view, task(next, 1))).nodeId, nodeId)
+  })
 
 for (const [constraints, isEmpty, asks] of [
   [[], false, true],
