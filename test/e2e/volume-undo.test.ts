@@ -126,6 +126,8 @@ test('a pruned volume comes back, until it is purged', async () => {
   await removeWeb()
   using onWorker = new Shell(w1)
   assert.match(await onWorker.run(commands('What is kept, and for how long').join('\n')), /shop_uploads +removed +1 /)
+  const namesake = await onWorker.try('docker volume create shop_uploads; essaim volume rm --purge shop_uploads')
+  assert.match(namesake.stderr, /an earlier volume shop_uploads is still kept/)
   assert.match(await shell.run(commands('You have removed a volume').join('\n')), /^removed-\w+ .* shop_uploads .*w1/m)
   await shell.run(CREATE_WEB)
   assert.equal(await inTask('shop_web', 'cat', '/uploads/link'), 'photo')

@@ -1,7 +1,7 @@
 /** Serves the history of volumes to clients, and this node's part of it to the managers. */
 import { PointKind } from '../../../proto/gen/objects.ts'
 import { volumeHistoryRoutes } from '../../api/routes/volume-history.ts'
-import { decodePoint, encodePoint } from '../../data/history/entries.ts'
+import { decodePoint, encodePoint, type HistoryItem } from '../../data/history/entries.ts'
 import type { RestorePoints } from '../../data/points/index.ts'
 import { MAX_POINTS } from '../../shared/peer/calls/volumes.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
@@ -33,16 +33,23 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
     return {}
   })
   const components = { clock, control, peers }
+  const listOwnItems = (): readonly HistoryItem[] =>
+    points.store.list().flatMap((point) => decodePoint(encodePoint(point), point.volume) ?? [])
   return {
     routes: volumeHistoryRoutes({
       nowMs: () => clock.wallMs(),
-      read: async (reference, call) => (await load()).readHistory(components, reference, call),
+      async read(reference, call) {
+        // `--purge` also works on a worker, and needs this list to spare earlier volumes of the same name.
+        const isLocal = !swarm.status().manager && reference === '' && call.deployer === undefined
+        if (!isLocal) return await (await load()).readHistory(components, reference, call)
+        const entries = listOwnItems().map(({ entry }) => entry)
+        return { Entries: entries.filter(({ Kind }) => Kind === 'removed'), SilentNodes: [] }
+      },
       restore: async (request, call) => (await load()).restoreFromHistory(components, request, call),
       async purge(reference, { local, signal }) {
         const { purgeHistory, listPurged } = await load()
         if (swarm.status().manager && !local) return await purgeHistory(components, reference, signal)
-        const own = points.store.list().flatMap((point) => decodePoint(encodePoint(point), point.volume) ?? [])
-        const purged = listPurged(own, reference)
+        const purged = listPurged(listOwnItems(), reference)
         await points.purge(purged.map(({ volume }) => volume.id))
         return purged.map(({ entry }) => entry)
       },
