@@ -1557,6 +1557,31 @@ paths:
           description: Success, without a body.
         default:
           $ref: "#/components/responses/Error"
+  /stacks/{name}/pending/variables:
+    get:
+      operationId: getStacksByNamePendingVariables
+      tags:
+        - stacks
+      description: Returns `Settings` if the stack's variables have new values for settings such as images and ports.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Settings:
+                    $ref: "#/components/schemas/PendingSettings"
+        default:
+          $ref: "#/components/responses/Error"
   /stacks/{name}/plan:
     post:
       operationId: postStacksByNamePlan
@@ -4330,6 +4355,34 @@ components:
         Response:
           description: The browser's `PublicKeyCredential`, as JSON text.
           type: string
+    PendingSettings:
+      type: object
+      properties:
+        Project:
+          $ref: "#/components/schemas/RecordedProject"
+        Names:
+          type: array
+          items:
+            type: string
+          description: The variables in settings. One that `Before` or `After` lacks is not set.
+        Before:
+          type: object
+          additionalProperties:
+            type: string
+        After:
+          type: object
+          additionalProperties:
+            type: string
+        Digest:
+          type: string
+          description: For the request's `SettingsDigest`.
+      required:
+        - Project
+        - Names
+        - Before
+        - After
+        - Digest
+      description: A client converts the project with both sets of values, and sends the changed services with `ApplyVariables`.
     PreviewOptions:
       type: object
       properties:
@@ -4528,6 +4581,50 @@ components:
         - ID
         - Nodes
       description: The interruptions hold as long as nothing else changes.
+    RecordedProject:
+      type: object
+      properties:
+        Folder:
+          type: string
+          description: The absolute path of the project's folder on the machine that has read it.
+        Named:
+          type: array
+          items:
+            type: string
+          description: The Compose files to merge, in their order.
+        Files:
+          type: object
+          additionalProperties:
+            type: string
+          description: The text of each file, by its path from `Folder`. `-` is standard input.
+      required:
+        - Folder
+        - Named
+        - Files
+      description: The Compose files and label files of a release.
+    RecordedSettings:
+      type: object
+      properties:
+        Project:
+          $ref: "#/components/schemas/RecordedProject"
+        Names:
+          type: array
+          items:
+            type: string
+        Required:
+          type: array
+          items:
+            type: string
+          description: Those of `Names` that are used without a default.
+        Sources:
+          $ref: "#/components/schemas/VariableSources"
+      required:
+        - Project
+        - Names
+        - Required
+        - Sources
+      description: "The variables in settings: in any key but environments, commands, builds, and the content of secrets and
+        configs."
     RecoveryMessage:
       type: object
       properties:
@@ -5030,6 +5127,13 @@ components:
               - Name
               - Content
           description: The secrets and configs whose content has variables.
+        Settings:
+          $ref: "#/components/schemas/RecordedSettings"
+        InImages:
+          type: array
+          items:
+            type: string
+          description: The names that are part of an `image`.
         Fixed:
           type: array
           items:
@@ -5067,11 +5171,12 @@ components:
         - Sources
         - Services
         - Payloads
+        - InImages
         - Fixed
         - Local
         - Filled
         - Empty
-      description: How a release was made from variables. No route returns it. See docs/design/variables.md.
+      description: How a release was made from variables. See docs/design/variables.md.
     ResourceAmounts:
       type: object
       properties:
@@ -5212,6 +5317,30 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/ReleaseFile"
+        ResolveImage:
+          description: "When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`."
+          type: string
+          enum:
+            - always
+            - changed
+            - never
+        RegistryAuth:
+          description: The value of the header X-Registry-Auth for each image that needs one.
+          type: object
+          additionalProperties:
+            type: string
+        DataChecks:
+          maxItems: 200
+          type: array
+          items:
+            $ref: "#/components/schemas/DataCheck"
+        ApplyVariables:
+          type: boolean
+          const: true
+        SettingsDigest:
+          description: Needed if `GET /stacks/{name}/pending/variables` has `Settings`. `Services` then has only those that these
+            change.
+          type: string
         Sources:
           type: array
           items:
@@ -5232,18 +5361,6 @@ components:
         Prune:
           description: Whether to remove the stack's objects that the request does not have. Volumes are never removed.
           type: boolean
-        ResolveImage:
-          description: "When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`."
-          type: string
-          enum:
-            - always
-            - changed
-            - never
-        RegistryAuth:
-          description: The value of the header X-Registry-Auth for each image that needs one.
-          type: object
-          additionalProperties:
-            type: string
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
@@ -5257,11 +5374,6 @@ components:
             build.
           type: integer
           format: int64
-        DataChecks:
-          maxItems: 200
-          type: array
-          items:
-            $ref: "#/components/schemas/DataCheck"
         RollbackTo:
           type: integer
           description: The number of a release, or 0 for the newest complete one that differs from what runs.
@@ -5277,9 +5389,6 @@ components:
           description: Whether the services get the values that the variables had in that release. By default, they get the
             current ones.
           type: boolean
-        ApplyVariables:
-          type: boolean
-          const: true
       description: Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`.
     Series:
       type: object
@@ -5380,24 +5489,14 @@ components:
               - Field
               - Words
               - IsLine
-        Labels:
-          type: object
-          additionalProperties:
-            type: string
-        ContainerLabels:
-          type: object
-          additionalProperties:
-            type: string
       required:
         - Name
         - EnvFiles
         - Environment
         - Literals
         - Commands
-        - Labels
-        - ContainerLabels
-      description: The parts of a service that have variables, as they were written. A command is a list of words, or a line
-        to split.
+      description: The environment and the commands of a service, as they were written. A command is a list of words, or a
+        line to split.
     ServiceUsage:
       type: object
       properties:

@@ -6418,6 +6418,15 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  getPendingVariables: {
+    path: "/essaim.v1.Control/GetPendingVariables",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   cancelRelease: {
     path: "/essaim.v1.Control/CancelRelease",
     requestStream: false,
@@ -7229,6 +7238,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   listReleases: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   getRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   getReleaseContent: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  getPendingVariables: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   cancelRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   /**
    * --- Builds ---
@@ -7662,6 +7672,21 @@ export interface ControlClient extends Client {
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   getReleaseContent(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getPendingVariables(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getPendingVariables(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  getPendingVariables(
     request: ReleaseSelector,
     metadata: Metadata,
     options: Partial<CallOptions>,

@@ -25,7 +25,7 @@ export interface ReleaseRequest {
   readonly target?:
     | { readonly $case: "wanted"; readonly value: WantedStack }
     | { readonly $case: "rollback"; readonly value: RollbackTarget }
-    | { readonly $case: "variables"; readonly value: boolean }
+    | { readonly $case: "variables"; readonly value: VariablesTarget }
     | undefined;
   /** "" for the local socket. */
   readonly user: string;
@@ -88,6 +88,15 @@ export interface WantedStack {
   readonly commitAuthor?: string | undefined;
 }
 
+export interface VariablesTarget {
+  /** The services whose settings get new values, and the objects that are new to them. */
+  readonly changed:
+    | WantedStack
+    | undefined;
+  /** See `SettingsDigest` of the Engine API's request. */
+  readonly settingsDigest: string;
+}
+
 export interface RollbackTarget {
   /** 0 for the newest complete release that differs from what runs. */
   readonly number: number;
@@ -140,7 +149,7 @@ export const ReleaseRequest = {
         RollbackTarget.encode(message.target.value, writer.uint32(26).fork()).ldelim();
         break;
       case "variables":
-        writer.uint32(880).bool(message.target.value);
+        VariablesTarget.encode(message.target.value, writer.uint32(882).fork()).ldelim();
         break;
     }
     if (message.user !== "") {
@@ -196,11 +205,11 @@ export const ReleaseRequest = {
           message.target = { $case: "rollback", value: RollbackTarget.decode(reader, reader.uint32()) };
           continue;
         case 110:
-          if (tag !== 880) {
+          if (tag !== 882) {
             break;
           }
 
-          message.target = { $case: "variables", value: reader.bool() };
+          message.target = { $case: "variables", value: VariablesTarget.decode(reader, reader.uint32()) };
           continue;
         case 4:
           if (tag !== 34) {
@@ -273,7 +282,7 @@ export const ReleaseRequest = {
       message.target = { $case: "rollback", value: RollbackTarget.fromPartial(object.target.value) };
     }
     if (object.target?.$case === "variables" && object.target?.value !== undefined && object.target?.value !== null) {
-      message.target = { $case: "variables", value: object.target.value };
+      message.target = { $case: "variables", value: VariablesTarget.fromPartial(object.target.value) };
     }
     message.user = object.user ?? "";
     message.confirmed = object.confirmed?.map((e) => e) || [];
@@ -694,6 +703,64 @@ export const WantedStack = {
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;
+    return message;
+  },
+};
+
+function createBaseVariablesTarget(): VariablesTarget {
+  return { changed: undefined, settingsDigest: "" };
+}
+
+export const VariablesTarget = {
+  encode(message: VariablesTarget, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.changed !== undefined) {
+      WantedStack.encode(message.changed, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.settingsDigest !== "") {
+      writer.uint32(18).string(message.settingsDigest);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VariablesTarget {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVariablesTarget() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.changed = WantedStack.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.settingsDigest = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VariablesTarget>): VariablesTarget {
+    return VariablesTarget.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VariablesTarget>): VariablesTarget {
+    const message = createBaseVariablesTarget() as any;
+    message.changed = (object.changed !== undefined && object.changed !== null)
+      ? WantedStack.fromPartial(object.changed)
+      : undefined;
+    message.settingsDigest = object.settingsDigest ?? "";
     return message;
   },
 };

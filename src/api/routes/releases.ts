@@ -45,6 +45,9 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   return [
     ownRoute('GET /stacks', (ctx) => readReply(control.listReleases(toSelector(ctx, {}), ctx.signal))),
     ownRoute('GET /stacks/{name}', (ctx) => readSpecs(deps, toSelector(ctx, ctx.params), ctx.signal)),
+    ownRoute('GET /stacks/{name}/pending/variables', (ctx) =>
+      readReply(control.getPendingVariables(toSelector(ctx, ctx.params), ctx.signal)),
+    ),
     ownRoute('POST /stacks/{name}/plan', async (ctx) =>
       readReply(control.planRelease(await readRequest(ctx, deps), ctx.signal)),
     ),
@@ -141,9 +144,11 @@ export async function toReleaseRequest(
     timeoutMs: sent.TimeoutMs ?? 0,
   }
   if (sent.ApplyVariables === true) {
-    if (sent.Services !== undefined || sent.RollbackTo !== undefined)
-      throw badRelease('ApplyVariables', 'cannot be combined with Services or RollbackTo')
-    return { ...options, emptyData: [], target: { $case: 'variables', value: true }, warnings: [] }
+    if (sent.RollbackTo !== undefined || sent.Services?.some(({ Build, Shipped }) => Build ?? Shipped))
+      throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')
+    const { wanted: changed, ...facts } = sent.Services ? await readWanted(ctx, deps, stack, sent) : NOTHING_SENT
+    const value = { changed, settingsDigest: sent.SettingsDigest ?? '' }
+    return { ...options, ...facts, target: { $case: 'variables', value } }
   }
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
@@ -157,6 +162,14 @@ export async function toReleaseRequest(
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
     return { ...options, emptyData, target: { $case: 'rollback', value }, warnings: [] }
   }
+  const { wanted, ...facts } = await readWanted(ctx, deps, stack, sent)
+  return { ...options, ...facts, target: { $case: 'wanted', value: wanted } }
+}
+
+const NOTHING_SENT = { wanted: undefined, emptyData: [], warnings: [] }
+
+/** Returns the stack of a request, and what the registries and the nodes say about it. */
+async function readWanted(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: string, sent: SentRelease) {
   const wanted = wantedStackFromJson(stack, sent, ctx.version)
   for (const { name, spec } of wanted.services)
     naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
@@ -168,7 +181,7 @@ export async function toReleaseRequest(
   const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...wanted, services, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
-  return { ...options, emptyData, target: { $case: 'wanted', value }, warnings: [...warnings, ...doubts] }
+  return { wanted: value, emptyData, warnings: [...warnings, ...doubts] }
 }
 
 /** The newest release that has built a service decides. @param contents the newest first */

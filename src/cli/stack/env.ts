@@ -1,6 +1,7 @@
 /** The commands `essaim stack env …`, for the variables that the cluster keeps with a stack. */
 import { posix } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import type { ApplyRequest } from '../../shared/api-types/releases.ts'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
 import { describeUnused, findKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
 import { PREVIEW_HOST, PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
@@ -16,8 +17,8 @@ import { toOutputText } from '../output/terminal-text.ts'
 import { currentFolder } from './folder.ts'
 import { redeployPreviews } from './git.ts'
 import { withJsonResult } from './json-result.ts'
-import { CONFIRM, stackParams } from './options.ts'
-import { release, showPlan, START_OPTIONS } from './release-commands.ts'
+import { CONFIRM, readConsents, stackParams } from './options.ts'
+import { IMAGE_OPTIONS, release, showPlan, START_OPTIONS } from './release-commands.ts'
 import { readStackVariables } from './variables.ts'
 
 type Variables = StackVariablesBody['Variables']
@@ -51,9 +52,16 @@ async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Pr
   return [...unused, `The change takes effect with "essaim stack env apply ${stack}", or the next deployment.`]
 }
 
-function applyVariables(cli: Cli, stack: string, options: OptionValues): Promise<number> {
+async function applyVariables(cli: Cli, stack: string, options: OptionValues): Promise<number> {
   if (options['previews'] === true) return redeployPreviews(cli, stack, options)
-  return release(cli, { stack, request: { ApplyVariables: true } }, options)
+  return release(cli, { stack, request: await toApplyRequest(cli, stack, options) }, options)
+}
+
+async function toApplyRequest(cli: Cli, stack: string, options: OptionValues): Promise<ApplyRequest> {
+  const { Settings } = await cli.client().call('GET /stacks/{name}/pending/variables', { params: stackParams(stack) })
+  if (Settings === undefined) return { ApplyVariables: true }
+  // The parser of Compose files is large, and most variables do not need it.
+  return (await import('./project.ts')).convertSettings(cli, stack, Settings, options)
 }
 
 /** Returns a function that gives the key for a name on the command line. It throws invalid-argument `bad-variable`. */
@@ -97,6 +105,7 @@ const CHANGE_OPTIONS = [
     help: 'Only for the services with this env_file, named from the folder of the Compose file',
   },
   PREVIEWS,
+  ...IMAGE_OPTIONS,
 ]
 
 const chooseSet = (stack: string, options: OptionValues): string =>
@@ -171,13 +180,13 @@ const apply: CommandSpec = {
   name: 'apply',
   arguments: '<stack>',
   help: "Give the running services the stack's current variables, and change nothing else",
-  options: [...START_OPTIONS, CONFIRM, { flags: '--dry-run', help: 'Only show what would change' }, PREVIEWS],
+  options: [...START_OPTIONS, CONFIRM, { flags: '--dry-run', help: 'Only show what would change' }, PREVIEWS, ...IMAGE_OPTIONS],
   async run(cli, [stack = ''], options) {
     const needsPlan = options['dryRun'] === true || options['timeout'] !== undefined
     if (needsPlan && options['previews'] === true)
       throw invalidArgument('flag', '--dry-run and --timeout cannot be combined with --previews')
     if (options['dryRun'] !== true) return applyVariables(cli, stack, options)
-    await showPlan(cli, stack, { ApplyVariables: true })
+    await showPlan(cli, stack, { ...(await toApplyRequest(cli, stack, options)), Confirmed: readConsents(options) })
     return 0
   },
 }

@@ -1,12 +1,13 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
-import type { ReleaseQuestion, ReleaseRequest } from '../../shared/api-types/releases.ts'
-import { formatFileKeys } from '../../shared/api-types/stack-variables.ts'
+import type { ApplyRequest, ReleaseQuestion, ReleaseRequest } from '../../shared/api-types/releases.ts'
+import { formatFileKeys, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { parseText, tree } from '../../shared/compose/values.ts'
+import { toApplication } from '../../shared/compose/variables/settings.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
@@ -96,6 +97,23 @@ export async function readProject(
   }
 }
 
+/** Returns the request that gives the running services these settings. @throws see `toApplication` */
+export async function convertSettings(
+  cli: Cli,
+  stack: string,
+  pending: PendingSettings,
+  options: OptionValues,
+): Promise<ApplyRequest> {
+  const specs = await cli.client().call('GET /stacks/{name}', { params: stackParams(stack) })
+  const { request, warnings } = toApplication(stack, pending, toRunningStack(specs))
+  cli.stderr.write(toLines(warnings))
+  return {
+    ...request,
+    ...(options['withRegistryAuth'] === true && { RegistryAuth: findLogins(cli, request.Services ?? []) }),
+    ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
+  }
+}
+
 async function chooseNewVariables(
   cli: Cli,
   { request, localValues }: ProjectRelease,
@@ -131,17 +149,21 @@ function assumeConsent(
   return { ...agreed, questions: [...first.questions, ...agreed.questions] }
 }
 
-function withLogins({ configDir }: Cli, request: ReleaseRequest): ReleaseRequest {
-  const specs = request.Services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
+function findLogins({ configDir }: Cli, services: ReleaseRequest['Services']): Readonly<Record<string, string>> {
+  const specs = services.flatMap(({ Spec, PreStart = [], Build }) => (Build ? PreStart : [Spec, ...PreStart]))
   const images = new Set(
     specs.flatMap((spec) => parseText(tree(tree(spec['TaskTemplate'])['ContainerSpec'])['Image']) ?? []),
   )
+  return Object.fromEntries([...images].map((image) => [image, registryAuthOf(configDir, image, 'refused')]))
+}
+
+function withLogins(cli: Cli, request: ReleaseRequest): ReleaseRequest {
   return {
     ...request,
-    RegistryAuth: Object.fromEntries([...images].map((image) => [image, registryAuthOf(configDir, image, 'refused')])),
+    RegistryAuth: findLogins(cli, request.Services),
     Services: request.Services.map(({ Build, ...service }) => ({
       ...service,
-      ...(Build && { Build: { ...Build, RegistryAuth: baseImageLogins(configDir, Build) } }),
+      ...(Build && { Build: { ...Build, RegistryAuth: baseImageLogins(cli.configDir, Build) } }),
     })),
   }
 }

@@ -24,6 +24,18 @@ import { storeVariables } from './variables.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
 
+/** The options for services that get another image. */
+export const IMAGE_OPTIONS: readonly OptionSpec[] = [
+  {
+    flags: '--resolve-image <mode>',
+    choices: RESOLVE_MODES,
+    default: 'always',
+    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
+  },
+  UPGRADE,
+  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+]
+
 /** The options that decide what is deployed. */
 const PROJECT_OPTIONS: readonly OptionSpec[] = [
   COMPOSE_FILE,
@@ -33,14 +45,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
     help: "Fill the volumes with a copy of another stack's (Essaim only)",
   },
   { flags: '--prune', help: 'Prune services that are no longer referenced' },
-  {
-    flags: '--resolve-image <mode>',
-    choices: RESOLVE_MODES,
-    default: 'always',
-    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
-  },
-  UPGRADE,
-  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+  ...IMAGE_OPTIONS,
 ]
 
 export const START_OPTIONS: readonly OptionSpec[] = [

@@ -11,6 +11,14 @@ import { formatPlace, interpolate, interpolateTree, type Environment, type Path 
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape, isRecord } from './schema.ts'
 
+/** A text with a `$`. */
+interface Template {
+  readonly path: Path
+  /** As it was written. */
+  readonly text: string
+  readonly value: string
+}
+
 export interface ComposeDocument {
   readonly file: string
   /** Absolute; undefined for standard input. */
@@ -20,8 +28,7 @@ export interface ComposeDocument {
   readonly where: (path: Path) => string
   /** The variables without a default that are not set, each with its first `file:line`. */
   readonly unset: ReadonlyMap<string, string>
-  /** The texts with a `$`, as they were written. */
-  readonly templates: readonly { readonly path: Path; readonly text: string }[]
+  readonly templates: readonly Template[]
   readonly tree: Tree
   /** Paths with the tag `!reset`. Their values are removed, also those of earlier files. */
   readonly reset: readonly Path[]
@@ -35,8 +42,8 @@ export interface DocumentOptions {
   /** Content of standard input, which is read when the file is `-`. */
   readonly stdin?: string
   readonly skipInterpolation?: boolean
-  /** Says at which paths the variables stay as they were written. */
-  readonly keepsTemplate?: (path: Path) => boolean
+  /** Says which texts stay as they were written. The structure is then not checked, because one may stand for a number. */
+  readonly keepsTemplate?: (path: Path, text: string) => boolean
 }
 
 /** The node that each alias stands for. */
@@ -82,18 +89,19 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
   const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
   const unset = new Map<string, string>()
-  const templates: { path: Path; text: string }[] = []
-  const expand = (value: string, path: Path): string => {
-    templates.push({ path, text: value })
-    if (options.keepsTemplate?.(path) === true) return value
-    return interpolate(value, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
+  const templates: Template[] = []
+  const expand = (written: string, path: Path): string => {
+    if (options.keepsTemplate?.(path, written) === true) return written
+    const value = interpolate(written, options.environment, `${formatPlace(path)} (${where(path)})`, (name) =>
       unset.set(name, unset.get(name) ?? where(path)),
     )
+    templates.push({ path, text: written, value })
+    return value
   }
   const tree = withoutExtensions(
     options.skipInterpolation === true ? parsed : (interpolateTree(parsed, expand) as Tree),
   )
-  checkShape(withoutMarked(tree, marks.reset), where)
+  if (options.keepsTemplate === undefined) checkShape(withoutMarked(tree, marks.reset), where)
   const path = file === '-' ? undefined : resolvePath(options.folder.workingDir, file)
   return { file, path, text, where, unset, templates, tree, ...marks }
 }

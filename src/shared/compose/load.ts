@@ -65,8 +65,10 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const loading = { ...options, folder, defaults, environment, workingDir, depth: 0, origins }
   const whole = withoutIncludes(loadTogether(files, loading))
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
-  const readTemplates: ComposeFile['readTemplates'] = (keepsTemplate) =>
-    hasTemplates ? loadTogether(files, { ...loading, origins: [], keepsTemplate }) : whole
+  const readTemplates: ComposeFile['readTemplates'] = (at) => {
+    const keepsTemplate = (path: Path, text: string): boolean => at(path) || options.keepsTemplate?.(path, text) === true
+    return hasTemplates ? loadTogether(files, { ...loading, origins: [], keepsTemplate }) : whole
+  }
   const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']
   const passedOver = isPassedOver
     ? ["only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with -c"]

@@ -74,6 +74,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     ListReleases: forUsers(reading(CONTROL)),
     GetRelease: forUsers(reading(CONTROL)),
     GetReleaseContent: forUsers(reading(CONTROL)),
+    GetPendingVariables: forUsers(reading(CONTROL)),
     CancelRelease: forUsers(CONTROL),
   },
   builds: {

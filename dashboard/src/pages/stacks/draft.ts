@@ -5,11 +5,12 @@ import type {
   ReleaseContent,
   ReleaseService,
 } from '../../../../src/shared/api-types/releases.ts'
-import type { StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
+import type { PendingSettings, StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/shared/compose/running.ts'
+import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { api } from '../../api.ts'
 import type { Proposal } from './review.tsx'
 
@@ -164,6 +165,11 @@ export async function propose(draft: Draft): Promise<Proposal> {
     },
     warnings: [...warnings, ...open].map(withoutFolder),
   }
+}
+
+export async function proposeSettings(stack: string, pending: PendingSettings): Promise<Proposal> {
+  const specs = await api.call('GET /stacks/{name}', { params: { name: stack } })
+  return toApplication(stack, pending, toRunningStack(specs))
 }
 
 const withoutFolder = (text: string): string => text.replaceAll(`${FOLDER}/`, '')

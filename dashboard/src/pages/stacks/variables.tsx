@@ -6,7 +6,7 @@ import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import * as ui from '../../ui/index.ts'
 import { useContent, useReleases } from './data.ts'
-import { ReviewDialog } from './review.tsx'
+import { ReviewDialog, type Proposal } from './review.tsx'
 
 interface StackProps {
   readonly stack: string
@@ -97,9 +97,16 @@ function Dialogs({ stack, keys }: DialogProps) {
       title={`Apply the variables of ${stack}`}
       confirm="Apply"
       command={['essaim', 'stack', 'env', 'apply', stack]}
-      propose={async () => ({ request: { ApplyVariables: true }, warnings: [] })}
+      propose={() => proposeApplication(stack)}
     />
   )
+}
+
+async function proposeApplication(stack: string): Promise<Proposal> {
+  const { Settings } = await api.call('GET /stacks/{name}/pending/variables', { params: { name: stack } })
+  if (Settings === undefined) return { request: { ApplyVariables: true }, warnings: [] }
+  // The parser of Compose files is large, and most variables do not need it.
+  return (await import('./draft.ts')).proposeSettings(stack, Settings)
 }
 
 function SetDialog({ stack, keys }: DialogProps) {

@@ -2,8 +2,10 @@
  * Keeps a release from giving its user's rights to what another user has chosen: a variable, an image, a mount, or the
  * data of a secret or config. docs/design/access.md explains the rules.
  */
+import { isDeepStrictEqual } from 'node:util'
 import {
   ReleaseState,
+  Service,
   type Config,
   type ReleaseService,
   type ServiceSpec,
@@ -24,11 +26,12 @@ import { conflict, failedPrecondition } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { toAuthorField } from '../../control/authors.ts'
 import { requireTrustedVariables } from '../../control/variables.ts'
+import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from './plan-files.ts'
 import type { ServicePlan } from './plan-services.ts'
-import { contentOf, isWrite, releaseId } from './records.ts'
+import { contentOf, isWrite, listReleases, releaseId } from './records.ts'
 
 type Written = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -59,7 +62,7 @@ export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
   const isWritten = (entry: ReleaseService): entry is Written => entry.spec !== undefined && names.has(entry.name)
   requireCurrentVariables(check)
   requireOwnInputs(check)
-  if (!draft.isRollback) checkVariables(draft, plan.services.filter(isWritten))
+  if (draft.kind === 'wanted') checkVariables(draft, plan.services.filter(isWritten))
   recordTemplateAuthor(draft)
   return plan.services.map((entry) => (isWritten(entry) ? { ...entry, spec: checkService(check, entry) } : entry))
 }
@@ -158,12 +161,27 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
 /** Nobody has seen what a template gives with new values. It can also be a route, so its author must be allowed the whole write. */
 function checkTemplates(draft: Draft, { name, spec, before }: Written): readonly Influence[] {
   const { view } = draft.writer
-  const [service] = view.byName('service', name)
-  const isAllowed = (author: string): boolean =>
-    service !== undefined && mayAuthorWrite(view, author, service, { before, spec })
-  return (draft.variableAuthors.get(name) ?? [])
-    .filter((author) => mayGain(draft, author) && !isAllowed(author))
-    .map((author) => ({ author, part: 'its variables, or what is made of them' }))
+  const others = (draft.variableAuthors.get(name) ?? []).filter((author) => mayGain(draft, author))
+  if (others.length === 0) return []
+  // A step of `pre_start` has left the draft.
+  const [service = Service.create()] = view.byName('service', name)
+  const unproven = draft.kind === 'variables' ? listUnprovenParts(draft, spec) : []
+  return others.flatMap((author) => {
+    const isAllowed = mayAuthorWrite(view, author, service, { before, spec })
+    const parts = isAllowed ? unproven : ['its variables, or what is made of them']
+    return parts.map((part) => ({ author, part }))
+  })
+}
+
+/** Images are looked up, and networks created, with the user's rights. Only another tag of a known image needs no consent. */
+function listUnprovenParts({ writer: { view, stack }, created }: Draft, spec: ServiceSpec): readonly string[] {
+  const listRepositories = (each: ServiceSpec | undefined): readonly string[] =>
+    imagesIn(each?.task).map((image) => image.replace(/@.*/, '').replace(/:[\w.-]*$/, ''))
+  const entries = listReleases(view, stack).flatMap((release) => contentOf(view, release).services)
+  const known = new Set(entries.flatMap((entry) => listRepositories(entry.spec)))
+  const images = listRepositories(spec).filter((repository) => !known.has(repository))
+  const networks = created.flatMap(({ id }) => view.get('network', id) ?? [])
+  return [...images.map((image) => `the image ${image}`), ...networks.map((each) => `the network ${nameOf(each)}`)]
 }
 
 /** A secret or config that the leader makes from a deployer's template is that deployer's. */
@@ -183,14 +201,26 @@ function findBasis({ draft, plan, rollbackTo }: AuthorCheck, { name, preStartOf 
   return contentOf(view, { id: releaseId(stack, rollbackTo) }).services.find((each) => each.name === name)?.spec
 }
 
-function findAuthors({ draft, plan }: AuthorCheck, { spec }: Written, basis: ServiceSpec | undefined): SpecAuthors {
+function findAuthors({ draft, plan }: AuthorCheck, { name, spec }: Written, basis: ServiceSpec | undefined): SpecAuthors {
   const { view, deployerId } = draft.writer
   if (draft.isRollback) return spec.authors ?? readAuthors(view, basis)
+  if (draft.kind === 'variables') return addVariableAuthors(draft, name, spec, basis)
   const inherited = inheritAuthors(view, deployerId, basis, spec)
   const [image] = imagesIn(spec.task)
   const build = plan.builds.find((each) => each.name === image || each.image === image)
   if (build === undefined) return inherited
   return { ...inherited, image: build.author === undefined ? [] : [build.author] }
+}
+
+/** The authors of the record and of the values have chosen an image or a mount that is new. */
+function addVariableAuthors(draft: Draft, name: string, spec: ServiceSpec, basis: ServiceSpec | undefined): SpecAuthors {
+  const { image, paths } = readAuthors(draft.writer.view, basis)
+  const authors = draft.variableAuthors.get(name) ?? []
+  const keepsMounts = isDeepStrictEqual(containerOf(spec)?.mounts, containerOf(basis)?.mounts)
+  return {
+    image: containerOf(spec)?.image === containerOf(basis)?.image ? image : authors,
+    paths: keepsMounts ? paths : [...new Set([...paths, ...authors])],
+  }
 }
 
 /** A rollback finds secrets and networks by their names and paths. These may lead out of the stack by now. */

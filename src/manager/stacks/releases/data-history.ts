@@ -5,6 +5,7 @@ import type { ReadView } from '../../store/index.ts'
 import { isLost } from '../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../volumes/index.ts'
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../volumes/index.ts'
+import { imageOf } from './databases.ts'
 import { contentOf, isChange, isSameVersion, listReleases, releaseId, specLeftBy } from './records.ts'
 import { runsOnce } from './specs.ts'
 
@@ -23,13 +24,19 @@ export function listChangedData(view: ReadView, release: Release): readonly Rele
   )
 }
 
+/** A variable that changes an image brings new code too. */
+export function isDeployment(view: ReadView, release: Release): boolean {
+  if (release.origin !== ReleaseOrigin.VARIABLES) return release.origin === ReleaseOrigin.DEPLOY
+  return contentOf(view, release).services.some(({ spec, before }) => before && imageOf(spec) !== imageOf(before))
+}
+
 /**
  * Returns the release that `rollback --data` undoes by default. People first try a plain rollback or change a service,
  * so such releases do not count. Neither does one that has changed nothing, or has failed before it came to the data.
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
-    if (release.origin === ReleaseOrigin.DEPLOY && release.state === ReleaseState.COMPLETE)
+    if (isDeployment(view, release) && release.state === ReleaseState.COMPLETE)
       return release.steps.some(isChange)
     return hasChangedData(view, release)
   })

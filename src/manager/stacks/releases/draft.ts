@@ -9,16 +9,18 @@ import { actorOf, type Writer } from './writes.ts'
 /** A write that affects no task, such as creating a secret. It is made before the release is stored. */
 export type Preparation = (actor: Actor) => void
 
+/** Where the specs come from: the request, an earlier release, or what runs with new values of its variables. */
+export type DraftKind = 'wanted' | 'rollback' | 'variables'
+
 export class Draft {
   readonly writer: Writer
   /** The images that the user has proven. */
   readonly images: string[]
-  /** The specs come from the store, and no job runs. This also holds for a release that only applies variables. */
-  readonly isRollback: boolean
+  readonly kind: DraftKind
   variables: VariableRecord | undefined
   /** For each service to which the leader gives other values: the deployers who have chosen these, or their templates. */
   readonly variableAuthors = new Map<string, readonly string[]>()
-  /** The services that a rollback leaves as they are, also if its user could not deploy them. */
+  /** The services that stay as they are, also if the user could not deploy them. */
   readonly untouched = new Set<string>()
   /** The points to which a rollback with data returns. */
   readonly restored: RestorePoint[] = []
@@ -32,10 +34,14 @@ export class Draft {
   readonly created: Reference[] = []
   readonly obsolete: Reference[] = []
 
-  constructor(writer: Writer, images: string[], isRollback: boolean) {
+  constructor(writer: Writer, images: string[], kind: DraftKind) {
     this.writer = writer
     this.images = images
-    this.isRollback = isRollback
+    this.kind = kind
+  }
+
+  get isRollback(): boolean {
+    return this.kind === 'rollback'
   }
 
   /** Makes the write on the draft, and records it. @param subject such as `secret shop_key` */
@@ -45,6 +51,6 @@ export class Draft {
   }
 
   reportLeftover(kind: string, name: string): void {
-    if (!this.isRollback) this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
+    if (this.kind === 'wanted') this.warnings.push(`${kind} ${name} is not in the file; --prune removes it`)
   }
 }

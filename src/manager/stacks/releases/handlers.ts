@@ -27,6 +27,7 @@ import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listSe
 import { MAX_CONTENT_BYTES, sizeOf } from './records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
+import { describePendingSettings } from './variables/settings.ts'
 import { actorOf } from './writes.ts'
 
 export interface ReleaseHandlerParts {
@@ -88,6 +89,13 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       })
     },
 
+    async getPendingVariables(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      return store.view((view) => {
+        requireDeployer(view, selector, call)
+        return reply({ Settings: describePendingSettings(view, selector.stack) })
+      })
+    },
+
     async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       await store.update((view) => cancel(toRun(parts, view, findOwnRelease(view, selector, call)), selector.user))
       return show(selector, call)
@@ -119,8 +127,13 @@ function findRelease(view: ReadView, selector: Omit<ReleaseSelector, 'user'>, ca
 
 function findOwnRelease(view: ReadView, selector: ReleaseSelector, call: CallContext): Release {
   const release = findRelease(view, selector, call)
+  requireDeployer(view, selector, call)
+  return release
+}
+
+function requireDeployer(view: ReadView, selector: ReleaseSelector, call: CallContext): void {
   const { user, deploys } = rightsOf(view, selector, call)
-  if (user === undefined || deploys) return release
+  if (user === undefined || deploys) return
   throw refusal(user, '', `change the stack ${selector.stack}, or read its files`, ['Stacks', selector.stack])
 }
 

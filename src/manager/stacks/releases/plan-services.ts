@@ -4,7 +4,6 @@ import {
   MountType,
   NodeAvailability,
   PublishMode,
-  ReleaseOrigin,
   ReleaseService,
   StepKind,
 } from '../../../../proto/gen/objects.ts'
@@ -30,6 +29,7 @@ import {
   listStackVolumes,
   runsDatabase,
 } from '../../volumes/index.ts'
+import { isDeployment } from './data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
@@ -344,10 +344,10 @@ function chooseWritten(draft: Draft, { dataFrom }: WantedStack, outcomes: readon
   const all = outcomes.map(({ entry }) => entry)
   const isNewCode = outcomes.some(({ entry, replacesTasks }) => replacesTasks && entry.preStartOf === '')
   // A rollback leaves the jobs as the last deployment has run them.
-  const deployed = listReleases(view, stack).find(({ origin }) => origin === ReleaseOrigin.DEPLOY)
+  const deployed = listReleases(view, stack).find((release) => isDeployment(view, release))
   const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
   const runs = ({ entry, current, change }: Outcome): boolean => {
-    if (draft.isRollback) return false
+    if (draft.isRollback || draft.untouched.has(entry.name)) return false
     // The other stack's data may have an older schema.
     if (dataFrom !== '') return true
     const undone = missing.find(({ name }) => name === entry.name)

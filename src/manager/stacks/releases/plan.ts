@@ -5,7 +5,7 @@
 import { hash } from 'node:crypto'
 import { ReleaseContent, StepKind, type ImageBuild, type NetworkSpec } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, ReleaseStep } from '../../../../proto/gen/objects.ts'
-import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
+import { WantedStack, type ReleaseRequest } from '../../../../proto/gen/releases.ts'
 import { judgeSize, nameOf } from '../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES, type ReleasePlan } from '../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../shared/base/errors.ts'
@@ -74,9 +74,12 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
   actorOf(writer)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
-  const draft = new Draft(writer, [...context.images], target.$case !== 'wanted')
+  const draft = new Draft(writer, [...context.images], target.$case)
   draft.warnings.push(...request.warnings)
-  if (target.$case === 'variables') return planStack(draft, request, planApplication(draft), 0)
+  if (target.$case === 'variables') {
+    validate(draft, target.value.changed ?? WantedStack.create(), true)
+    return planStack(draft, request, planApplication(draft, target.value), 0)
+  }
   if (target.$case === 'wanted') {
     const wanted = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
     containIfNew(view, stack)
@@ -90,7 +93,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
 
 function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, rollbackTo: number): PlannedRelease {
   const { view, stack, number, deployerId } = draft.writer
-  validate(draft, wanted)
+  validate(draft, wanted, draft.kind === 'wanted')
   if (deployerId === '') planTakeovers(draft, wanted)
   const checkRoutes = watchRoutes(draft.writer)
   planNetworks(draft, wanted)
@@ -101,7 +104,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   const authored = checkAuthors({ draft, wanted, plan: planned, rollbackTo })
   const services = planData(draft, { ...request, existing }, authored)
   const { steps, points } = planDataSteps(draft, wanted, planned)
-  if (!draft.isRollback) {
+  if (draft.kind === 'wanted') {
     planUnusedFiles(draft, files, wanted.prune)
     planUnusedNetworks(draft, wanted)
   }
@@ -169,12 +172,13 @@ function planDataSteps(
   return { steps: withPointStep(steps, points), points }
 }
 
-function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
+/** @param isSent false if the leader has made the request from stored specs */
+function validate({ writer }: Draft, wanted: WantedStack, isSent: boolean): void {
   const { services, networks, secrets, configs } = wanted
   const { stack, view } = writer
   const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = wanted
   // A rollback names a file once for each service that uses it.
-  const named = isRollback ? [] : [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
+  const named = isSent ? [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat() : []
   const bad = (message: string): Error => invalidArgument('bad-release', message)
   if (services.length > MAX_RELEASE_SERVICES) throw bad(`a release may have ${MAX_RELEASE_SERVICES} services`)
   if (networks.length + secrets.length + configs.length + named.length > MAX_FILES)
@@ -182,7 +186,7 @@ function validate({ writer, isRollback }: Draft, wanted: WantedStack): void {
   if (services.flatMap(({ dependsOn }) => dependsOn).length > MAX_DEPENDENCIES)
     throw bad(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
   const { user } = actorOf(writer)
-  for (const { name, spec } of isRollback ? [] : services)
+  for (const { name, spec } of isSent ? services : [])
     if (user && spec) naming(`service ${name}`, () => judgeSize({ user, facts: view, images: [] }, spec))
   const lists = { service: services.map(({ spec }) => spec), network: networks, secret: secrets, config: configs }
   for (const [kind, specs] of Object.entries(lists)) {

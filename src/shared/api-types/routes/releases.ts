@@ -230,8 +230,18 @@ export const RollbackRequest = z.object({
 })
 export type RollbackRequest = Infer<typeof RollbackRequest>
 
+const SETTINGS_FIELDS = {
+  Services: true, Networks: true, Secrets: true, Configs: true, ResolveImage: true, RegistryAuth: true, DataChecks: true,
+} as const
+
 /** Makes a new release from what runs, with the stack's current variables. */
-export const ApplyRequest = z.object({ ...ReleaseOptions.shape, ApplyVariables: z.literal(true) })
+export const ApplyRequest = z.object({
+  ...ReleaseOptions.shape,
+  ...z.partial(z.pick(ReleaseRequest, SETTINGS_FIELDS)).shape,
+  ApplyVariables: z.literal(true),
+  /** Needed if `GET /stacks/{name}/pending/variables` has `Settings`. `Services` then has only those that these change. */
+  SettingsDigest: z.optional(TEXT),
+})
 export type ApplyRequest = Infer<typeof ApplyRequest>
 
 export const MissingFiles = z.object({
@@ -351,7 +361,7 @@ export type ReleaseContent = Infer<typeof ReleaseContent>
 
 /** Has one of `Services` with the rest of the stack, `RollbackTo` and `ApplyVariables`. */
 export const SentRelease = z.partial(
-  z.object({ ...ReleaseRequest.shape, ...RollbackRequest.shape, ...ApplyRequest.shape }),
+  z.object({ ...ApplyRequest.shape, ...ReleaseRequest.shape, ...RollbackRequest.shape }),
 )
 export type SentRelease = Infer<typeof SentRelease>
 

@@ -59,7 +59,7 @@ export const VariableSources = z.object({
 })
 export type VariableSources = Infer<typeof VariableSources>
 
-/** The parts of a service that have variables, as they were written. A command is a list of words, or a line to split. */
+/** The environment and the commands of a service, as they were written. A command is a list of words, or a line to split. */
 export const ServiceTemplates = z.object({
   Name: TEXT,
   EnvFiles: TEXTS,
@@ -67,17 +67,51 @@ export const ServiceTemplates = z.object({
   /** The names in `environment` whose values are fixed. No env file replaces them. */
   Literals: TEXTS,
   Commands: z.array(z.object({ Field: z.enum(['Command', 'Args', 'Test']), Words: TEXTS, IsLine: FLAG })),
-  Labels: TEXT_MAP,
-  ContainerLabels: TEXT_MAP,
 })
 export type ServiceTemplates = Infer<typeof ServiceTemplates>
 
-/** How a release was made from variables. No route returns it. See docs/design/variables.md. */
+/** The Compose files and label files of a release. */
+export const RecordedProject = z.object({
+  /** The absolute path of the project's folder on the machine that has read it. */
+  Folder: TEXT,
+  /** The Compose files to merge, in their order. */
+  Named: TEXTS,
+  /** The text of each file, by its path from `Folder`. `-` is standard input. */
+  Files: TEXT_MAP,
+})
+export type RecordedProject = Infer<typeof RecordedProject>
+
+/** The variables in settings: in any key but environments, commands, builds, and the content of secrets and configs. */
+export const RecordedSettings = z.object({
+  Project: RecordedProject,
+  Names: TEXTS,
+  /** Those of `Names` that are used without a default. */
+  Required: TEXTS,
+  Sources: VariableSources,
+})
+export type RecordedSettings = Infer<typeof RecordedSettings>
+
+/** A client converts the project with both sets of values, and sends the changed services with `ApplyVariables`. */
+export const PendingSettings = z.object({
+  Project: RecordedProject,
+  /** The variables in settings. One that `Before` or `After` lacks is not set. */
+  Names: TEXTS,
+  Before: TEXT_MAP,
+  After: TEXT_MAP,
+  /** For the request's `SettingsDigest`. */
+  Digest: TEXT,
+})
+export type PendingSettings = Infer<typeof PendingSettings>
+
+/** How a release was made from variables. See docs/design/variables.md. */
 export const ReleaseVariables = z.object({
   Sources: VariableSources,
   Services: z.array(ServiceTemplates),
   /** The secrets and configs whose content has variables. */
   Payloads: z.array(z.object({ Kind: z.enum(['secret', 'config']), Name: TEXT, Content: VariableLine })),
+  Settings: z.optional(RecordedSettings),
+  /** The names that are part of an `image`. */
+  InImages: TEXTS,
   /** The uses that only a deployment can change, such as in a build. The cluster keeps only a hash of `Value`. */
   Fixed: z.array(z.object({ Name: TEXT, Place: TEXT, IsStored: FLAG, Value: z.optional(TEXT) })),
   /** The used lines of local files, by `FILE:NAME`. The cluster keeps only hashes. */
@@ -92,6 +126,11 @@ export type ReleaseVariables = Infer<typeof ReleaseVariables>
 export const STACK_VARIABLE_ROUTES = {
   /** Returns the variables of a stack, with their values. */
   'GET /stacks/{name}/variables': { role: 'deployer', reply: StackVariablesBody },
+  /** Returns `Settings` if the stack's variables have new values for settings such as images and ports. */
+  'GET /stacks/{name}/pending/variables': {
+    role: 'deployer',
+    reply: z.object({ Settings: z.optional(PendingSettings) }),
+  },
   /** Sets and removes variables of a stack. */
   'POST /stacks/{name}/variables': { role: 'deployer', body: StackVariablesUpdate, status: 204 },
 } satisfies RouteTable

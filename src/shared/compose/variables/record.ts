@@ -1,7 +1,7 @@
 /** Describes how a release was made from variables. It leaves out each value that the release does not use. */
 import type { ReleaseRequest } from '../../api-types/releases.ts'
 import { DOT_ENV, parseKey, selectKeys, toFileKey } from '../../api-types/stack-variables.ts'
-import type { ReleaseVariables, VariableFile, VariableSources } from '../../api-types/stack-variables.ts'
+import type { RecordedProject, RecordedSettings, ReleaseVariables, VariableFile, VariableSources } from '../../api-types/stack-variables.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
@@ -11,8 +11,8 @@ import { nameOf } from '../names.ts'
 import { parseText, tree, type Tree } from '../values.ts'
 import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
 import { Expander, toGeneralVariables } from './expand.ts'
-import { isTemplatePath, withIndirectNames, type Reference } from './references.ts'
-import { findTemplates, listEnvironmentLines, listLabelLines } from './templates.ts'
+import { classifyUse, isTemplatePath, readLabelFiles, withIndirectNames, type Reference, type VariableUse } from './references.ts'
+import { findTemplates, listEnvironmentLines, unlessInvalid } from './templates.ts'
 
 interface Recording extends Pick<Conversion, 'stack' | 'file' | 'services'> {
   readonly envFiles: EnvFiles
@@ -31,20 +31,18 @@ export interface RecordedVariables {
 
 /** @throws invalid-argument `compose-file` */
 export function recordVariables(recording: Recording): RecordedVariables {
-  const { file, envFiles, services, specs } = recording
-  const isDisabled = (name: string): boolean => name in tree(file.tree['services']) && !services.has(name)
-  // The build of a disabled service may be the base of another.
-  const references = envFiles.references.filter(
-    ({ path: [kind, name, key] }) => kind !== 'services' || key === 'build' || !isDisabled(String(name)),
-  )
+  const { file, envFiles, specs } = recording
+  const references = listUsedReferences(recording)
   const sources = selectSources(
     recording,
     references.map(({ name }) => name),
   )
   const expander = new Expander(sources)
   const written = file.readTemplates(isTemplatePath)
-  // A step of `pre_start` does not outlive its release.
-  const fixed = references.filter(({ path }) => !isTemplatePath(path) && path[2] !== 'pre_start')
+  const select = (...uses: readonly VariableUse[]): Reference[] =>
+    references.filter(({ path }) => uses.includes(classifyUse(file.tree, path)))
+  const Settings = select('setting').length > 0 ? recordSettings(recording, select('setting', 'structure')) : undefined
+  const fixed = Settings ? select('fixed', 'structure') : select('fixed', 'structure', 'setting')
   const Services = [...specs].map(([key, spec]) =>
     findTemplates({
       written: tree(tree(written['services'])[key]),
@@ -58,7 +56,6 @@ export function recordVariables(recording: Recording): RecordedVariables {
   const Payloads = findPayloads(recording, written)
   const lines = [
     ...Services.flatMap(listEnvironmentLines),
-    ...Services.flatMap(listLabelLines),
     ...Payloads.map(({ Content }) => Content),
   ]
   const record = {
@@ -66,6 +63,8 @@ export function recordVariables(recording: Recording): RecordedVariables {
     Sources: selectSources(recording, lines.flatMap(listReferences)),
     Services,
     Payloads,
+    ...(Settings && { Settings }),
+    InImages: listImageNames(file, references),
     Fixed: toFixed(file, fixed, expander),
     Local: Object.fromEntries(
       listLocalLines([...sources.Defaults, ...sources.EnvFiles]).map(({ key, template }) => [key, template]),
@@ -76,6 +75,48 @@ export function recordVariables(recording: Recording): RecordedVariables {
   return { record, localValues: listLocalValues(recording, sources, expander) }
 }
 
+/** Leaves out what only a disabled service uses. Its build may be the base of another, and another may extend it. */
+function listUsedReferences({ file, envFiles, services }: Recording): readonly Reference[] {
+  const used = new Set([...services.keys(), ...file.origins.flatMap(({ extended }) => extended?.name ?? [])])
+  return envFiles.references.filter(
+    ({ path: [kind, name, key] }) =>
+      kind !== 'services' || used.has(String(name)) || ['build', 'extends', 'profiles'].includes(String(key)),
+  )
+}
+
+function listImageNames(file: ComposeFile, references: readonly Reference[]): readonly string[] {
+  const names = references.filter(({ path }) => path.at(-1) === 'image').map(({ name }) => name)
+  return [...withIndirectNames(names, listDefaultLines(file))]
+}
+
+/** Returns undefined if one value for each name does not give the settings: included projects may have their own values. */
+function recordSettings(recording: Recording, references: readonly Reference[]): RecordedSettings | undefined {
+  const { file } = recording
+  const Names = [...new Set(references.map(({ name }) => name))]
+  const Mentioned = [...withIndirectNames(Names, [...file.defaults.values()].flat())]
+  const Sources = { ...selectSources(recording, Names, []), Usage: { Mentioned, EnvFiles: {} } }
+  const expander = new Expander(Sources)
+  const paths = new Set(references.map(({ path }) => path))
+  const isReproduced = file.origins
+    .flatMap(({ document }) => document.templates)
+    .filter(({ path }) => paths.has(path))
+    .every(({ text, value }) => unlessInvalid(() => expander.expandText('', text)) === value)
+  if (!isReproduced) return undefined
+  const required = references.filter(({ hasDefault }) => !hasDefault).map(({ name }) => name)
+  return { Project: recordProject(recording), Names, Required: [...new Set(required)], Sources }
+}
+
+function recordProject({ file, services }: Recording): RecordedProject {
+  const toName = (path: string | undefined): string => (path === undefined ? '-' : toFileName(file, path))
+  const documents = file.origins.map(({ document: { path, text } }) => [path, text] as const)
+  const labelFiles = [...services.values()].flatMap((service) => readLabelFiles(file, service))
+  return {
+    Folder: file.folder.workingDir,
+    Named: file.origins.filter(({ isNamed }) => isNamed).map(({ document }) => toName(document.path)),
+    Files: Object.fromEntries([...documents, ...labelFiles].map(([path, text]) => [toName(path), text])),
+  }
+}
+
 /** Returns the lines of `.env` that neither the stack nor the shell replaces. */
 function listDefaultLines({ defaults, shell, stackVariables }: ComposeFile): readonly EnvLine[] {
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
@@ -83,14 +124,14 @@ function listDefaultLines({ defaults, shell, stackVariables }: ComposeFile): rea
 }
 
 /** Returns the sources of these names, and of the env files. A line in git stays although the stack replaces it, for the day when that ends. */
-function selectSources(recording: Recording, wanted: readonly string[]): VariableSources {
+function selectSources(recording: Recording, wanted: readonly string[], files = recording.envFiles.all): VariableSources {
   const { file, envFiles, isLocal } = recording
   const toFile = (path: string, lines: readonly EnvLine[]): VariableFile => ({
     Name: toFileName(file, path),
     State: isLocal(path) ? 'local' : 'tracked',
     Lines: lines.map(({ place: _place, ...line }) => line),
   })
-  const EnvFiles = envFiles.all.map((each): VariableFile =>
+  const EnvFiles = files.map((each): VariableFile =>
     each.exists ? toFile(each.path, listUsedLines(recording, each)) : { Name: each.name, State: 'missing', Lines: [] },
   )
   const effective = new Set(listDefaultLines(file))

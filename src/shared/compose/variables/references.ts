@@ -12,12 +12,44 @@ export interface Reference {
   readonly hasDefault: boolean
 }
 
-const TEMPLATE_KEYS = /^(environment|command|entrypoint|labels|deploy\.labels|healthcheck\.test)\b/
+const TEMPLATE_KEYS = /^(environment|command|entrypoint|healthcheck\.test)\b/
 
-/** Returns whether the cluster can give the text at this path new values, without the project. */
+/** Returns whether the leader can give the text at this path new values, without the project. */
 export function isTemplatePath([kind, , ...keys]: Path): boolean {
   if (kind === 'services') return TEMPLATE_KEYS.test(formatPlace(keys))
   return (kind === 'secrets' || kind === 'configs') && keys[0] === 'content'
+}
+
+/** How a variable gets a new value. */
+export type VariableUse =
+  /** The leader expands its template. */
+  | 'template'
+  /** A client converts the recorded files again. */
+  | 'setting'
+  /** Only in a deployment. */
+  | 'fixed'
+  /** The same, but converting the recorded files needs the earlier value. */
+  | 'structure'
+
+export function classifyUse(whole: Tree, path: Path): VariableUse {
+  if (isTemplatePath(path)) return 'template'
+  const [kind = '', name = '', key = ''] = path.map(String)
+  const object = tree(tree(whole[kind])[name])
+  if (kind === 'include' || kind === 'profiles') return 'structure'
+  if (kind === 'secrets' || kind === 'configs') {
+    if (key === 'external') return 'structure'
+    return object['external'] ? 'setting' : 'fixed'
+  }
+  if (kind !== 'services') return 'setting'
+  if (key === 'build' || key === 'env_file') return 'fixed'
+  if (key === 'platform' && object['build']) return 'structure'
+  return ['extends', 'profiles', 'label_file'].includes(key) ? 'structure' : 'setting'
+}
+
+/** Returns the texts of a service's label files, by their absolute paths. */
+export function readLabelFiles({ folder }: ComposeFile, service: Tree): readonly (readonly [string, string])[] {
+  const paths = listed(service['label_file']).map((path) => resolvePath(folder.workingDir, String(path)))
+  return paths.map((path) => [path, new TextDecoder().decode(folder.read(path))])
 }
 
 function findInText(path: Path, text: string): readonly Reference[] {
@@ -37,19 +69,16 @@ function findInPayload(path: Path, payload: unknown): readonly Reference[] {
   return name === undefined ? [] : [{ name, path, hasDefault: false }]
 }
 
-function findInService({ tree: whole, folder }: ComposeFile, name: string, service: Tree): readonly Reference[] {
+function findInService(file: ComposeFile, name: string, service: Tree): readonly Reference[] {
   const at = (key: string): Path => ['services', name, key]
   const build = tree(service['build'])
   const buildSecrets = listed(build['secrets']).map((entry) => String(tree(entry)['source'] ?? entry))
-  const labelFiles = listed(service['label_file']).flatMap(
-    (path) => folder.read(resolvePath(folder.workingDir, String(path))) ?? [],
-  )
   return [
     ...findInPairs(at('environment'), service['environment']),
     ...listed(service['pre_start']).flatMap((step) => findInPairs(at('pre_start'), tree(step)['environment'])),
     ...findInPairs(at('build'), build['args']),
-    ...buildSecrets.flatMap((key) => findInPayload(at('build'), tree(whole['secrets'])[key])),
-    ...labelFiles.flatMap((content) => findInText(at('label_file'), new TextDecoder().decode(content))),
+    ...buildSecrets.flatMap((key) => findInPayload(at('build'), tree(file.tree['secrets'])[key])),
+    ...readLabelFiles(file, service).flatMap(([, text]) => findInText(at('labels'), text)),
     ...(service['profiles'] ? [{ name: 'COMPOSE_PROFILES', path: ['profiles'], hasDefault: true }] : []),
   ]
 }

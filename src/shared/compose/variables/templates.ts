@@ -8,7 +8,7 @@ import { listReferences } from '../env-file.ts'
 import { listNames, type Path } from '../interpolate.ts'
 import { isSame } from '../meanings.ts'
 import { listed, parsePairs } from '../merge.ts'
-import { parseLabels, tree, type Tree } from '../values.ts'
+import { tree, type Tree } from '../values.ts'
 import { formatEntry, type Expander } from './expand.ts'
 
 export interface TemplateSearch {
@@ -21,10 +21,10 @@ export interface TemplateSearch {
   readonly onFixed: (key: Path, names: readonly string[]) => void
 }
 
-const containerOf = (spec: Tree): Tree => tree(tree(spec['TaskTemplate'])['ContainerSpec'])
+export const containerOf = (spec: Tree): Tree => tree(tree(spec['TaskTemplate'])['ContainerSpec'])
 
-/** A text is invalid if it was divided at a `=` within `${…}`. */
-function unlessInvalid<T>(expand: () => T): T | undefined {
+/** Returns undefined for an invalid text. A text is so if it was divided at a `=` within `${…}`. */
+export function unlessInvalid<T>(expand: () => T): T | undefined {
   try {
     return expand()
   } catch (error) {
@@ -35,10 +35,7 @@ function unlessInvalid<T>(expand: () => T): T | undefined {
 
 export function findTemplates(search: TemplateSearch): ServiceTemplates {
   const { written, spec, envFiles } = search
-  const ofContainer = parseLabels(written['labels'])
   const { test } = tree(written['healthcheck'])
-  // Routes are copied from `labels`.
-  const ofService = { ...ofContainer, ...parseLabels(tree(written['deploy'])['labels']) }
   return {
     Name: String(spec['Name']),
     EnvFiles: envFiles,
@@ -49,8 +46,6 @@ export function findTemplates(search: TemplateSearch): ServiceTemplates {
       ...findCommand(search, 'command', written['command'], ['Args', 'Command']),
       ...findCommand(search, 'healthcheck', typeof test === 'string' ? ['CMD-SHELL', test] : test, ['Test']),
     ],
-    Labels: findLabels(search, ofService, parseLabels(spec['Labels'])),
-    ContainerLabels: findLabels(search, ofContainer, parseLabels(containerOf(spec)['Labels'])),
   }
 }
 
@@ -96,30 +91,10 @@ function findCommand(
   return []
 }
 
-type Labels = Readonly<Record<string, string>>
-
-function findLabels({ expander, onFixed }: TemplateSearch, written: Labels, actual: Labels): Labels {
-  const templates = new Map<string, string>()
-  for (const [writtenKey, template] of Object.entries(written)) {
-    onFixed(['labels'], listNames(writtenKey))
-    const key = unlessInvalid(() => expander.expandText('labels', writtenKey)) ?? ''
-    if (listNames(template).length === 0 || !Object.hasOwn(actual, key)) continue
-    if (unlessInvalid(() => expander.expandText(key, template)) === actual[key]) templates.set(key, template)
-    else onFixed(['labels'], listNames(template))
-  }
-  return Object.fromEntries(templates)
-}
-
 /** Returns the templates of a service's environment and commands. Their variables keep their values in a rollback. */
 export function listEnvironmentLines({ Environment, Commands }: ServiceTemplates): readonly VariableLine[] {
   return [
     ...Environment,
     ...Commands.flatMap(({ Field, Words }) => Words.map((Template) => ({ Name: Field, Template }))),
   ]
-}
-
-export function listLabelLines({ Labels, ContainerLabels }: ServiceTemplates): readonly VariableLine[] {
-  return [Labels, ContainerLabels]
-    .flatMap((labels) => Object.entries(labels))
-    .map(([Name, Template]) => ({ Name, Template }))
 }

@@ -1,67 +1,170 @@
 /** Turns what runs into the request of a release with the stack's current variables. */
 import { isDeepStrictEqual } from 'node:util'
-import { ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../proto/gen/objects.ts'
-import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { WantedStack } from '../../../../../proto/gen/releases.ts'
+import { Placement, ReleaseOrigin, ReleaseService, ReleaseState } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseContent, ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { WantedStack, type VariablesTarget } from '../../../../../proto/gen/releases.ts'
 import { ADMIN, imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
+import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
 import { requireTrustedVariables } from '../../../control/variables.ts'
+import { containerOf } from '../../../service-state.ts'
+import { listMissingRuns, listStackVolumes } from '../../../volumes/index.ts'
+import { imageOf } from '../databases.ts'
 import type { Draft } from '../draft.ts'
 import { contentOf, listReleases, listServices } from '../records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
-import { runsOnce } from '../specs.ts'
+import { withContainer } from '../specs.ts'
 import { VariableChange } from './change.ts'
 import { listFiles, planPayloads, withPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+import { digestSettings, findSettingsChange, type SettingsChange } from './settings.ts'
 
-/** @throws failed-precondition `needs-deployment`, `deployer-variables`; invalid-argument `compose-file` */
-export function planApplication(draft: Draft): WantedStack {
+type Entry = ReleaseService & { readonly spec: ServiceSpec }
+
+/** A running service. */
+interface Subject {
+  readonly current: ServiceSpec
+  /** With its new settings, and its earlier environment. */
+  readonly entry: Entry
+  readonly hasNewSettings: boolean
+  /** It is a job whose code a rollback has left behind, or whose run a restore has undone. It may be the cause of both. */
+  readonly isUndone: boolean
+}
+
+/**
+ * @throws failed-precondition `needs-deployment`, `deployer-variables`; conflict `variables-changed`;
+ * invalid-argument `compose-file`, `bad-release`
+ */
+export function planApplication(draft: Draft, target: VariablesTarget): WantedStack {
   const { view, stack, deployerId } = draft.writer
   const content = findRunningContent(view, stack)
   const record = readRecord(content)
-  const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
-  if (record === undefined || running.length === 0)
+  if (record === undefined || listServices(view, stack).length === 0)
     throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
   if (deployerId === ADMIN) requireTrustedVariables(view, stack)
+  const { changed: sent = WantedStack.create() } = target
+  const settings = planSettings(draft, record, target)
+  const subjects = listSubjects(draft, content, record, sent)
+
   const change = new VariableChange(draft, record, record.Sources)
-  const payloads = planPayloads(
-    draft,
-    record,
-    change,
-    running.filter((spec) => !runsOnce(spec)),
-  )
-  const services = running.map((current) => {
-    const name = nameOf({ spec: current })
-    const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ name, hasOrder: true })
-    const spec = runsOnce(current)
-      ? current
-      : change.attribute(current, withPayloads(change.withLabels(change.withEnvironment(current)), payloads))
-    if (isDeepStrictEqual(spec, current)) draft.untouched.add(name)
-    const { hasOrder, hasRollbackOrder, hasFailureAction } = known
-    const dependsOn = known.dependsOn.filter(({ service }) =>
-      running.some((each) => nameOf({ spec: each }) === service),
-    )
-    return {
-      ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn }),
-      spec: withNetworkNames(draft, content, spec),
-    }
+  const specs = subjects.map(({ entry }) => entry.spec)
+  const payloads = planPayloads(draft, record, change, specs)
+  const services = subjects.map((subject) => {
+    const spec = chooseSpec(draft, subject, withPayloads(change.withEnvironment(subject.entry.spec), payloads))
+    return { ...subject.entry, spec: withNetworkNames(draft, content, spec) }
   })
-  change.finish()
-  warnOfSkipped(draft, record, change, running)
-  askAboutFixedUses(draft, record, draft.untouched.size < services.length)
-  draft.warnings.push(...describeUnused(record.Sources.Usage, Object.keys(readStored(view, stack)), stack))
-  draft.images.push(...running.flatMap(({ task }) => imagesIn(task)))
+  const all = [...services, ...listSteps(sent, services)]
+  const written = all.filter(({ name }) => !draft.untouched.has(name))
+  const authors = change.listAuthors()
+  for (const { name } of written) draft.variableAuthors.set(name, authors)
+  draft.images.push(...subjects.flatMap(({ current }) => imagesIn(current.task)))
+
+  draft.variables = {
+    ...change.finish(listEmptied(settings)),
+    ...(settings && { Settings: settings.settings }),
+    newerJobs: (record.newerJobs ?? []).filter((name) => draft.untouched.has(name)),
+    undone: {},
+  }
+  warnOfUnused(draft, record, services)
+  askAboutFixedUses(draft, record, written.length > 0)
+  return { ...describeStack(draft, sent, listFiles(specs, payloads)), services: all }
+}
+
+/** Returns the request without its services. */
+function describeStack({ writer: { view, stack } }: Draft, sent: WantedStack, files: Partial<WantedStack>): WantedStack {
+  const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
   const ofProject = listReleases(view, stack).find(
     ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
   )
   return {
-    ...WantedStack.create(),
+    ...WantedStack.create({ networks, externalNetworks, keptSecrets, keptConfigs }),
     ...(ofProject && describeProject(ofProject, contentOf(view, ofProject))),
-    ...listFiles(running, payloads),
-    services,
+    ...files,
+    externalSecrets: [...(files.externalSecrets ?? []), ...sent.externalSecrets],
+    externalConfigs: [...(files.externalConfigs ?? []), ...sent.externalConfigs],
   }
+}
+
+/** Checks that the client has converted the settings with what the store has now. */
+function planSettings(draft: Draft, record: VariableRecord, target: VariablesTarget): SettingsChange | undefined {
+  const { view, stack } = draft.writer
+  const change = findSettingsChange(view, stack, record)
+  if (change === undefined && target.changed === undefined) return undefined
+  if (target.settingsDigest === '' || target.changed === undefined)
+    throw invalidArgument(
+      'bad-release',
+      `new values in settings need Services and SettingsDigest; "essaim stack env apply ${stack}" sends both`,
+    )
+  if (change === undefined || target.settingsDigest !== digestSettings(view, stack))
+    throw conflict('variables-changed', `${stack} or its variables have changed meanwhile; apply them again`)
+  const undone = change.names.filter((name) => record.undone?.[name] === hashValue(change.after.get(name) ?? ''))
+  if (undone.length > 0) {
+    const Text = `a rollback has returned to earlier values of ${formatNames(undone)}, and this would bring the newer ones back. To keep what runs, store its values with "essaim stack env set ${stack} NAME=value"`
+    draft.questions.push({ ID: 'undone-variables', Text })
+  }
+  return change
+}
+
+function listEmptied(change: SettingsChange | undefined): readonly string[] {
+  return change?.settings.Required.filter((name) => change.before.get(name) && !change.after.has(name)) ?? []
+}
+
+function listSubjects(
+  { writer: { view, stack } }: Draft,
+  content: ReleaseContent,
+  { newerJobs = [] }: VariableRecord,
+  sent: WantedStack,
+): readonly Subject[] {
+  const running = new Map(listServices(view, stack).flatMap(({ spec }) => (spec ? [[nameOf({ spec }), spec]] : [])))
+  const unknown = sent.services.find(({ name, preStartOf }) => !running.has(preStartOf || name))
+  if (unknown) throw invalidArgument('bad-release', `ApplyVariables cannot add the service ${unknown.name}`)
+  const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume))
+  const undone = new Set([...newerJobs, ...missing.map(({ name }) => name)])
+  return [...running].map(([name, current]) => {
+    const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
+    const changed = sent.services.find((each) => each.name === name)
+    const spec = changed?.spec ?? current
+    // What the client has copied from the running spec does not tell whether the file has written a default.
+    const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
+      changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? known : changed
+    const { hasOrder, hasFailureAction } = chooseEntry('update')
+    const { hasRollbackOrder } = chooseEntry('rollback')
+    const dependsOn = (changed ?? known).dependsOn.filter(({ service }) => running.has(service))
+    const entry = { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction, dependsOn }), spec }
+    return { current, entry, hasNewSettings: changed !== undefined, isUndone: undone.has(name) }
+  })
+}
+
+/** Returns `next`, unless the service stays as it is. A job that gets another spec also runs. */
+function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceSpec {
+  const { current, entry, hasNewSettings, isUndone } = subject
+  const undone = `a rollback or a restore has undone the release of the job ${entry.name}`
+  if (hasNewSettings) {
+    if (isUndone && imageOf(next) === imageOf(current))
+      draft.questions.push({ ID: `undone-job:${entry.name}`, Text: `${undone}, which would run again with the same image` })
+    return next
+  }
+  const differs = !isDeepStrictEqual(next, current)
+  if (differs && !isUndone) return next
+  if (differs) draft.warnings.push(`${undone}, so it does not run, and keeps its values until the next deployment`)
+  draft.untouched.add(entry.name)
+  return current
+}
+
+/** Gives the steps of `pre_start` what they inherit from their services. The client does not know all of that. */
+function listSteps(sent: WantedStack, services: readonly Entry[]): readonly Entry[] {
+  return sent.services.flatMap(({ spec, ...step }) => {
+    const service = services.find(({ name }) => name === step.preStartOf)?.spec
+    const inherited = containerOf(service)
+    if (spec?.task === undefined || inherited === undefined) return []
+    const { mounts, secrets, configs } = inherited
+    const entries = [...inherited.env, ...(containerOf(spec)?.env ?? [])]
+    const env = [...new Map(entries.map((entry) => [entry.replace(/=.*/s, ''), entry])).values()].sort()
+    const constraints = service?.task?.placement?.constraints ?? []
+    const task = { ...spec.task, placement: Placement.create({ ...spec.task.placement, constraints }) }
+    return { ...step, spec: withContainer({ ...spec, task }, { env, mounts, secrets, configs }) }
+  })
 }
 
 function needsDeployment({ writer: { view, stack } }: Draft, why: string): Error {
@@ -80,21 +183,13 @@ function askAboutFixedUses(draft: Draft, { Fixed }: VariableRecord, hasOtherChan
   if (changed.length === 0) return
   const why = `only a deployment can change ${formatNames(changed.map(({ Name, Place }) => `${Name} in ${Place}`))}`
   if (!hasOtherChanges) throw needsDeployment(draft, why)
-  draft.questions.push({ ID: 'partial-variables', Text: `${why}. The earlier value would stay there` })
+  draft.questions.push({ ID: 'partial-variables', Text: `${why}. The earlier value would stay there, and in settings such as images and labels` })
 }
 
-/** A job gets a spec only when it runs, and the record knows only the services of the last deployment's file. */
-function warnOfSkipped(
-  { warnings }: Draft,
-  { Services }: VariableRecord,
-  change: VariableChange,
-  running: readonly ServiceSpec[],
-): void {
-  for (const spec of running) {
-    const name = nameOf({ spec })
-    if (Services.every(({ Name }) => Name !== name))
-      warnings.push(`${name} keeps its values, because it was not part of the last deployment`)
-    else if (runsOnce(spec) && !isDeepStrictEqual(change.withEnvironment(spec), spec))
-      warnings.push(`the job ${name} keeps its values until the next deployment, also for "essaim stack run"`)
-  }
+function warnOfUnused({ writer, warnings }: Draft, record: VariableRecord, services: readonly Entry[]): void {
+  const { view, stack } = writer
+  const deployed = new Set(record.Services.map(({ Name }) => Name))
+  for (const { name } of services.filter((each) => !deployed.has(each.name)))
+    warnings.push(`${name} keeps its values, because it was not part of the last deployment`)
+  warnings.push(...describeUnused(record.Sources.Usage, Object.keys(readStored(view, stack)), stack))
 }

@@ -9,13 +9,14 @@ import {
 } from '../../../../shared/api-types/stack-variables.ts'
 import { Allowance } from '../../../../shared/base/allowance.ts'
 import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import type { Expansion } from '../../../../shared/compose/env-file.ts'
 import { listRequiredNames } from '../../../../shared/compose/interpolate.ts'
 import { Expander, formatEntry } from '../../../../shared/compose/variables/expand.ts'
-import { listEnvironmentLines, listLabelLines } from '../../../../shared/compose/variables/templates.ts'
+import { listEnvironmentLines } from '../../../../shared/compose/variables/templates.ts'
 import { readVariableAuthors } from '../../../control/variables.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { Draft } from '../draft.ts'
-import { withContainer } from '../specs.ts'
+import { runsOnce, withContainer } from '../specs.ts'
 import { askAboutEmptyValues } from './plan.ts'
 import { readStored, type VariableRecord } from './record.ts'
 
@@ -24,7 +25,13 @@ const MAX_CHARACTERS = 8 << 20
 /** What a line costs besides its length. */
 const LINE_CHARACTERS = 50
 
-type Labels = Readonly<Record<string, string>>
+/** Returns an allowance for the expansions of one plan. They throw invalid-argument `release-too-large` beyond it. */
+export function createExpansion(): Expansion {
+  const allowance = new Allowance(MAX_CHARACTERS, () =>
+    invalidArgument('release-too-large', 'the values of the variables make the services too large'),
+  )
+  return { spend: (length) => allowance.spend(LINE_CHARACTERS + length) }
+}
 
 /** Its methods throw invalid-argument `compose-file` and `release-too-large`. */
 export class VariableChange {
@@ -40,10 +47,7 @@ export class VariableChange {
   constructor(draft: Draft, record: VariableRecord, sources: VariableSources) {
     const stored = readStored(draft.writer.view, draft.writer.stack)
     const unused = new Set(listUnused(sources.Usage, Object.keys(stored)))
-    const allowance = new Allowance(MAX_CHARACTERS, () =>
-      invalidArgument('release-too-large', 'the values of the variables make the services too large'),
-    )
-    const expansion = { spend: (length: number) => allowance.spend(LINE_CHARACTERS + length) }
+    const expansion = createExpansion()
     this.#draft = draft
     this.#record = record
     this.#sources = {
@@ -58,12 +62,15 @@ export class VariableChange {
     return this.#record.Services.find(({ Name }) => Name === nameOf({ spec }))
   }
 
-  /** Changes the environment and the commands, but only where a value is new. So other changes by hand stay. */
+  /**
+   * Changes the environment and the commands, but only where a value is new. So other changes by hand stay. A job gets all
+   * values, because a rollback gives new ones to the record and not to the job.
+   */
   withEnvironment(spec: ServiceSpec): ServiceSpec {
     const templates = this.#findTemplates(spec)
     if (templates === undefined) return spec
     return naming(`service ${templates.Name}`, () => {
-      const env = this.#toEnv(templates, containerOf(spec)?.env ?? [])
+      const env = this.#toEnv(templates, spec)
       return templates.Commands.reduce(
         (each, command) => this.#withCommand(each, command),
         withContainer(spec, { env }),
@@ -71,10 +78,13 @@ export class VariableChange {
     })
   }
 
-  #toEnv(templates: ServiceTemplates, env: readonly string[]): readonly string[] {
+  #toEnv(templates: ServiceTemplates, spec: ServiceSpec): readonly string[] {
+    const env = containerOf(spec)?.env ?? []
     const before = this.#before.expandEnvironment(templates)
     const after = this.after.expandEnvironment(templates)
     const names = new Set([...before.keys(), ...after.keys()].filter((name) => before.get(name) !== after.get(name)))
+    const entries = new Set(env)
+    for (const [name, value] of runsOnce(spec) ? after : []) if (!entries.has(formatEntry(name, value))) names.add(name)
     if (names.size === 0) return env
     for (const name of names) this.changed.add(name)
     const kept = env.filter((entry) => !names.has(entry.replace(/=.*/s, '')))
@@ -84,7 +94,7 @@ export class VariableChange {
 
   #withCommand(spec: ServiceSpec, command: ServiceTemplates['Commands'][number]): ServiceSpec {
     const words = this.after.expandCommand(command)
-    if (isDeepStrictEqual(words, this.#before.expandCommand(command))) return spec
+    if (!runsOnce(spec) && isDeepStrictEqual(words, this.#before.expandCommand(command))) return spec
     this.changed.add(`the ${command.Field === 'Test' ? 'health check' : 'command'} of ${nameOf({ spec })}`)
     if (command.Field === 'Command') return withContainer(spec, { command: words })
     if (command.Field === 'Args') return withContainer(spec, { args: words })
@@ -92,37 +102,33 @@ export class VariableChange {
     return withContainer(spec, { healthCheck: healthCheck && { ...healthCheck, test: words } })
   }
 
-  /** Writes all labels that have variables, because a rollback leaves them with older values than its record has. */
-  withLabels(spec: ServiceSpec): ServiceSpec {
-    const templates = this.#findTemplates(spec)
-    if (templates === undefined || spec.annotations === undefined) return spec
-    const annotations = { ...spec.annotations, labels: this.#toLabels(templates.Labels, spec.annotations.labels) }
-    const labels = this.#toLabels(templates.ContainerLabels, containerOf(spec)?.labels ?? {})
-    return withContainer({ ...spec, annotations }, { labels })
-  }
-
-  #toLabels(templates: Labels, labels: Labels): Labels {
-    const present = Object.entries(templates).filter(([key]) => Object.hasOwn(labels, key))
-    return { ...labels, ...Object.fromEntries(present.map(([key, text]) => [key, this.after.expandText(key, text)])) }
-  }
-
   /** Notes for `checkAuthors` who has had a part in this change of a service. Returns `after`. */
   attribute(before: ServiceSpec, after: ServiceSpec): ServiceSpec {
     if (isDeepStrictEqual(before, after)) return after
-    const { view, stack } = this.#draft.writer
-    const ofValues = [...readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())]
-      .filter(([key]) => Object.hasOwn(this.#sources.Stack, key) || Object.hasOwn(this.#record.Sources.Stack, key))
-      .map(([, author]) => author)
-    this.#draft.variableAuthors.set(nameOf({ spec: after }), [...new Set([...this.#record.authors, ...ofValues])])
+    this.#draft.variableAuthors.set(nameOf({ spec: after }), this.listAuthors())
     return after
   }
 
-  /** Gives the draft the record with the new values, and asks about those that are gone. */
-  finish(): void {
+  /** Returns the deployers who have written the record, or one of the values. */
+  listAuthors(): readonly string[] {
+    const { view, stack } = this.#draft.writer
+    const { Sources, Settings, authors } = this.#record
+    const used = [this.#sources.Stack, Sources.Stack, Settings?.Sources.Stack ?? {}]
+    const ofValues = [...readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())]
+      .filter(([key]) => used.some((values) => Object.hasOwn(values, key)))
+      .map(([, author]) => author)
+    return [...new Set([...authors, ...ofValues])]
+  }
+
+  /**
+   * Returns the record with the new values, and asks about those that are gone.
+   *
+   * @param emptied further names that have lost their values
+   */
+  finish(emptied: readonly string[] = []): VariableRecord {
     const { Services, Payloads, Filled, Sources } = this.#record
     const lines = [
       ...Services.flatMap(listEnvironmentLines),
-      ...Services.flatMap(listLabelLines),
       ...Payloads.map(({ Content }) => Content),
       ...Sources.EnvFiles.flatMap(({ Lines }) => Lines),
     ]
@@ -131,11 +137,12 @@ export class VariableChange {
     )
     const isGone = (name: string): boolean =>
       Boolean(this.#before.lookup(name)) && this.after.lookup(name) === undefined
-    askAboutEmptyValues(this.#draft, [...required].filter(isGone))
+    askAboutEmptyValues(this.#draft, [...new Set([...emptied, ...[...required].filter(isGone)])])
+    const gone = new Set(emptied)
     const filled = new Set([
-      ...Filled.filter((name) => !isGone(name)),
+      ...Filled.filter((name) => !isGone(name) && !gone.has(name)),
       ...Sources.Usage.Mentioned.filter(this.after.lookup),
     ])
-    this.#draft.variables = { ...this.#record, Sources: this.#sources, Filled: [...filled] }
+    return { ...this.#record, Sources: this.#sources, Filled: [...filled] }
   }
 }

@@ -9,12 +9,14 @@ import {
   type VariableSources,
 } from '../../../../shared/api-types/stack-variables.ts'
 import { containerOf } from '../../../service-state.ts'
+import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
-import { contentOf, findService } from '../records.ts'
-import { runsOnce } from '../specs.ts'
+import { contentOf, findService, listServices } from '../records.ts'
+import { runsOnce, withContainer } from '../specs.ts'
 import { VariableChange } from './change.ts'
 import { NO_PAYLOADS, planPayloads, withPayloads, type NewPayloads } from './payloads.ts'
-import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
+import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
+import { findSettingsChange } from './settings.ts'
 
 type Entry = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -38,7 +40,7 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
       ? entry
       : { ...entry, spec: change.attribute(entry.spec, withPayloads(change.withEnvironment(entry.spec), secrets)) },
   )
-  change.finish()
+  draft.variables = withRollback(draft, target, change.finish())
   if (change.changed.size > 0) {
     const names = formatNames([...change.changed].sort())
     draft.warnings.push(
@@ -46,10 +48,6 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
     )
     if (draft.restored.length > 0) draft.warnings.push('a restored database has the password that it had at that time')
   }
-  for (const { name } of kept.filter(({ spec }) => !isDeepStrictEqual(change.withLabels(spec), spec)))
-    draft.warnings.push(
-      `the labels of ${name} return to earlier values of variables; "essaim stack env apply ${stack}" gives them the current ones`,
-    )
   return { entries: kept, secrets }
 }
 
@@ -57,7 +55,8 @@ export function keepVariables(draft: Draft, target: Release, entries: readonly E
 export function restoreVariables(draft: Draft, target: Release, entries: readonly Entry[]): Kept {
   const { view, stack } = draft.writer
   const stored = readStored(view, stack)
-  draft.variables = readRecord(contentOf(view, target))
+  const record = readRecord(contentOf(view, target))
+  draft.variables = record && withRollback(draft, target, record)
   const { Stack = {}, Usage } = draft.variables?.Sources ?? {}
   const changed = Object.keys({ ...Stack, ...stored }).filter((key) => Stack[key] !== stored[key])
   const used = Usage ? [...new Set(changed).difference(new Set(listUnused(Usage, changed)))] : []
@@ -66,6 +65,26 @@ export function restoreVariables(draft: Draft, target: Release, entries: readonl
       `the next deployment brings the newer values of ${formatNames(used)} back, unless you change them with "essaim stack env set ${stack} NAME=value"`,
     )
   return { entries, secrets: NO_PAYLOADS }
+}
+
+/** Notes what the next application of variables must not bring back unasked: a bad image, or its migration. */
+function withRollback({ writer, warnings }: Draft, target: Release, record: VariableRecord): VariableRecord {
+  const { view, stack } = writer
+  const { names = [], after } = findSettingsChange(view, stack, record) ?? {}
+  if (names.length > 0)
+    warnings.push(
+      `images, ports, labels and other settings return to the earlier values of ${formatNames(names)}, but the stack keeps the newer ones; change them with "essaim stack env set ${stack} NAME=value"`,
+    )
+  const earlier = new Map(contentOf(view, target).services.map(({ name, spec }) => [name, spec]))
+  const codeOf = (spec: ServiceSpec | undefined) => spec && withContainer(spec, { env: [], secrets: [] }).task
+  const newerJobs = listServices(view, stack)
+    .filter((job) => runsOnce(job.spec) && !isSameTask(codeOf(job.spec), codeOf(earlier.get(nameOf(job)))))
+    .map(nameOf)
+  return {
+    ...record,
+    newerJobs: [...new Set([...(record.newerJobs ?? []), ...newerJobs])],
+    undone: Object.fromEntries(names.map((name) => [name, hashValue(after?.get(name) ?? '')])),
+  }
 }
 
 /** A secret in use keeps its content anyway. One that was renamed since would bring its old value back. */
@@ -107,7 +126,7 @@ const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
  * Takes the values of the shell and of local files from the running release. Files in git are part of the code, and
  * return with it. So does a variable that the running release does not know, and one of the shell that names an image.
  */
-function withRunningValues({ Sources: earlier, Fixed }: VariableRecord, running: VariableSources): VariableSources {
+function withRunningValues({ Sources: earlier, InImages }: VariableRecord, running: VariableSources): VariableSources {
   const known = new Set(running.Usage.Mentioned)
   const EnvFiles = mergeFiles(earlier, running)
   const runningNames = new Map(Object.entries(running.Usage.EnvFiles))
@@ -121,7 +140,7 @@ function withRunningValues({ Sources: earlier, Fixed }: VariableRecord, running:
     ),
     ...running.Defaults.filter(isTracked),
   ])
-  const ofImages = new Set(Fixed.filter(({ Place }) => Place.endsWith('.image')).map(({ Name }) => Name))
+  const ofImages = new Set(InImages)
   const returning = Object.entries(earlier.Shell).filter(([name]) => !known.has(name) || ofImages.has(name))
   return {
     ...earlier,

@@ -9,6 +9,10 @@ import { contentOf, listReleases } from '../records.ts'
 export interface VariableRecord extends ReleaseVariables {
   /** The deployers who have chosen its templates, or values in it that are not the stack's. */
   readonly authors: readonly string[]
+  /** The jobs that a rollback has left as a later release had them. */
+  readonly newerJobs?: readonly string[]
+  /** The hashes of the stack's values that a rollback has taken out of the settings, by name. */
+  readonly undone?: Readonly<Record<string, string>>
 }
 
 export const hashValue = (value: string): string => hash('sha256', value, 'base64url')

@@ -19,6 +19,7 @@ test('a viewer sees the releases of its own stack without their values, and noth
 
   assert.doesNotMatch(JSON.stringify([await scene.get(own), await scene.history()]), /sesame/)
   const selector = { stack: 'shop', number: own.Number, user: '' }
+  await assert.rejects(scene.ask(ControlService.getPendingVariables, selector), { code: 'not-granted' })
   await assert.rejects(scene.ask(ControlService.getReleaseContent, selector), { code: 'not-granted' })
   await assert.rejects(scene.cancel(own), { code: 'not-granted' })
   await assert.rejects(scene.get(foreign), { code: 'release-not-found' })

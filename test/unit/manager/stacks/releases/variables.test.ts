@@ -2,8 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { ReleaseRequest, type ReleaseReply } from '../../../../../proto/gen/releases.ts'
 import { wantedStackFromJson } from '../../../../../src/api/convert/releases.ts'
+import { serviceSpecToJson } from '../../../../../src/api/convert/services.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
 import {
@@ -12,9 +14,11 @@ import {
   readStored,
 } from '../../../../../src/manager/stacks/releases/variables/record.ts'
 import { SentRelease } from '../../../../../src/shared/api-types/routes/releases.ts'
+import type { PendingSettings } from '../../../../../src/shared/api-types/stack-variables.ts'
 import { loadComposeFiles } from '../../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../../src/shared/compose/running.ts'
+import { toApplication } from '../../../../../src/shared/compose/variables/settings.ts'
 import { toRequest, toRollback } from '../../../../sim/release-scene.ts'
 import { Team, wantedBy } from '../../../shared/access/team.ts'
 
@@ -28,7 +32,7 @@ interface Project {
   readonly shell?: Texts
 }
 
-const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: true } })
+const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: {} } })
 
 function convert(
   { scene }: Team,
@@ -54,6 +58,20 @@ function toDeployment(team: Team, project: Project, more: SentRelease = {}): Rel
   return { ...APPLY, confirmed: ['local-variables'], target: { $case: 'wanted', value } }
 }
 
+/** Does what the client and essaimd do for `stack env apply`. */
+async function toApply({ scene }: Team, ...confirmed: readonly string[]): Promise<ReleaseRequest> {
+  const selector = { stack: 'shop', number: 0, user: '' }
+  const { json } = await scene.ask<ReleaseReply>(ControlService.getPendingVariables, selector)
+  const { Settings } = JSON.parse(json) as { Settings?: PendingSettings }
+  if (Settings === undefined) return { ...APPLY, confirmed }
+  const specs = [...scene.view.list('service')].map(({ spec }) => serviceSpecToJson(spec!))
+  const networks = [...scene.view.list('network')].map(({ id, spec }) => ({ Id: id, Name: spec!.annotations!.name, Driver: 'overlay' }))
+  const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
+  const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
+  return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, settingsDigest: Settings.Digest } } }
+}
+
+const apply = async (team: Team, ...confirmed: readonly string[]) => team.scene.deploy(await toApply(team, ...confirmed))
 const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
 const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
 const listQuestions = async ({ scene }: Team, request: ReleaseRequest) =>
@@ -70,14 +88,31 @@ const envFile = fc.dictionary(name, template).map((lines) =>
     .map((line) => line.join('='))
     .join('\n'),
 )
+/** A text that is valid with any value of its variable. */
+const setting = (start: string, ifSet: string, end = '') => name.map((each) => `${start}\${${each}:+${ifSet}}${end}`)
 const service = fc.record(
   {
     environment: fc.dictionary(name, fc.option(template)),
     env_file: fc.shuffledSubarray(['.env', 'web.env', 'tracked.env']),
     command: fc.oneof(template, fc.tuple(template)),
     healthcheck: fc.record({ test: template }),
-    labels: fc.record({ note: template }),
-    secrets: fc.constant(['key']),
+    labels: fc.oneof(fc.record({ note: template }), fc.tuple(setting('key', 's', '=$B'))),
+    secrets: fc.tuple(fc.record({ source: fc.constant('key'), target: setting('key', 's') })),
+    image: setting('app:1', '0'),
+    ports: fc.tuple(setting('80', '80'), setting('53', '/udp')),
+    volumes: fc.tuple(setting('/srv', '/b', ':/in:ro'), setting('/etc:/conf', 'ig', ':ro')),
+    networks: fc.record({ default: fc.record({ aliases: fc.tuple(setting('alias', '2')) }) }),
+    restart: setting('', 'on-failure'),
+    platform: setting('', 'linux/amd64'),
+    deploy: fc.record(
+      {
+        replicas: setting('0', '1'),
+        resources: fc.record({ limits: fc.record({ memory: setting('10', '0', 'm') }) }),
+        placement: fc.record({ constraints: fc.tuple(setting('node.hostname != x', 'y')) }),
+        update_config: fc.record({ order: setting('', 'start-first') }),
+      },
+      { requiredKeys: [] },
+    ),
   },
   { requiredKeys: [] },
 )
@@ -100,7 +135,7 @@ test('applying variables gives the same services as a deployment with them', asy
     await team.setVariables('admin', first)
     await deploy(team, files)
     await team.setVariables('admin', second)
-    if ((await team.scene.deploy(APPLY)).Origin === 'variables') applied += 1
+    if ((await apply(team)).Origin === 'variables') applied += 1
     const { Changes, Questions } = await team.scene.plan(toDeployment(team, files))
     assert.deepEqual([Changes.filter(({ Kind }) => Kind === 'service'), Questions], [[], []])
   })
@@ -241,15 +276,97 @@ test('a forgotten variable asks only if it had a value', async () => {
 test('applying keeps changes by hand, and names a variable that needs a deployment', async () => {
   const team = await Team.start()
   await team.setVariables('admin', { KEY: 'old', DEBUG: '1' })
-  await deploy(team, { services: { web: { hostname: '$NAME', env_file: 'web.env' } }, shell: { NAME: 'hush' } })
+  await deploy(team, { services: { web: { env_file: ['web.env', { path: '${NAME:+web}.env', required: false }], hostname: 'a$DEBUG' } }, shell: { NAME: 'hush' } })
   assert.doesNotMatch(findRunningContent(team.scene.view, 'shop').variablesJson!, /hush/)
   await team.scene.update('shop_web', (spec) => withContainer(spec, { env: [...containerOf(spec)!.env, 'HAND=1'] }))
   await team.scene.run(20_000)
   await team.setVariables('admin', { NAME: 'other' })
-  await assert.rejects(team.scene.plan(APPLY), /only a deployment can change NAME in services.web.hostname/)
+  await assert.rejects(team.scene.plan(APPLY), /only a deployment can change NAME in services.web.env_file/)
   await team.setVariables('admin', { KEY: 'new' }, ['DEBUG'])
-  await team.scene.deploy({ ...APPLY, confirmed: ['partial-variables'] })
+  assert.deepEqual(await listQuestions(team, await toApply(team)), ['empty-variables', 'partial-variables'])
+  await apply(team, 'empty-variables', 'partial-variables')
   assert.deepEqual(envOf(team, 'web'), ['HAND=1', 'KEY=new'])
+  assert.equal(containerOf(team.scene.service('shop_web')?.spec)?.hostname, 'a')
+})
+
+test('settings from extended files and label files get new values, beside variables that were not recorded', async () => {
+  const team = await Team.start()
+  const services = {
+    base: { profiles: ['never'], hostname: '$HOST' },
+    tool: { profiles: ['never'], scale: '$TOOLS' },
+    web: { extends: { file: 'sub/base.yaml', service: 'app' }, label_file: 'labels', environment: ['KEY=${KEY:?}'] },
+    api: { extends: 'base', profiles: ['api'] },
+  }
+  const files = { 'sub/base.yaml': 'services: { app: { user: $WHO } }', labels: 'who=$WHO' }
+  const shell = { KEY: 'hush', TOOLS: '1', WHO: 'ann', HOST: 'a', COMPOSE_PROFILES: 'api' }
+  await deploy(team, { services, files, shell })
+  assert.doesNotMatch(JSON.stringify(readRecord(findRunningContent(team.scene.view, 'shop'))!.Settings), /hush/)
+  await team.setVariables('admin', { WHO: 'bob', HOST: 'b' })
+  assert.equal((await apply(team)).Changes.length, 2)
+  assert.deepEqual((await team.scene.plan(toDeployment(team, { services, files, shell }))).Changes, [])
+})
+
+test('new settings are refused if they were not converted, are invalid, or the stack has changed since', async () => {
+  const team = await Team.start()
+  await deploy(team, { services: { web: { scale: '${COUNT:-0}' } } })
+  await team.setVariables('admin', { COUNT: 'two' })
+  await assert.rejects(toApply(team), /compose.yaml:1: services.web.scale must be a number/)
+  await team.setVariables('admin', { COUNT: '2' })
+  await assert.rejects(team.scene.plan(APPLY), { code: 'bad-release' })
+  const request = await toApply(team)
+  await team.scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await assert.rejects(team.scene.plan(request), { code: 'variables-changed' })
+})
+
+test('new settings meet the guards of a database', async () => {
+  const team = await Team.start()
+  team.scene.withFiles.add('/srv/a')
+  const db = { image: 'postgres:${PG:-16}', scale: 1, volumes: ['${DATA:-/srv/a}:/var/lib/postgresql/data'] }
+  await deploy(team, { services: { db } })
+  await team.setVariables('admin', { PG: '15' })
+  assert.deepEqual(await listQuestions(team, await toApply(team)), ['older-database:shop_db'])
+  await team.setVariables('admin', { DATA: '/srv/b' }, ['PG'])
+  assert.deepEqual(await listQuestions(team, await toApply(team)), ['other-data:shop_db'])
+})
+
+test('a job runs with its new values before its service, but not by itself after a rollback', async () => {
+  const team = await Team.start()
+  const app = { image: 'app:$TAG', scale: 1 }
+  const services = {
+    migrate: { ...app, environment: ['EXITS=0', 'RUNS_MS=1000', 'TOKEN'] },
+    web: {
+      ...app,
+      depends_on: { migrate: { condition: 'service_completed_successfully' } },
+      pre_start: [{ command: 'check', environment: ['EXITS=0', 'RUNS_MS=1000'] }],
+    },
+  }
+  const listStarts = async (values: Texts): Promise<readonly string[]> => {
+    const count = team.scene.starts.length
+    await team.setVariables('admin', values)
+    await apply(team)
+    return team.scene.starts.slice(count).map((start) => `${start.service} ${start.image}`)
+  }
+  const toStarts = (tag: number) => ['migrate', 'web-pre-start-1', 'web'].map((key) => `shop_${key} app:${tag}`)
+  await team.as('mallory', () => deploy(team, { services, shell: { TAG: '1', TOKEN: 'a' } }))
+  assert.deepEqual(await listStarts({ TOKEN: 'b' }), ['shop_migrate app:1'])
+  assert.deepEqual(await listStarts({ TAG: '2' }), toStarts(2))
+  await team.scene.deploy(toRollback(0))
+  assert.deepEqual(await listQuestions(team, await toApply(team)), ['undone-variables', 'undone-job:shop_migrate'])
+  assert.deepEqual(await listStarts({ TAG: '1', TOKEN: 'c' }), [])
+  assert.deepEqual(await listStarts({ TAG: '3' }), toStarts(3))
+  assert.equal(envOf(team, 'migrate')?.at(-1), 'TOKEN=c')
+})
+
+test("a deployer's settings get neither more rights by themselves, nor those of the admin who applies them", async () => {
+  const traps = [{ image: '${TRAP:+private/}app:1' }, { cap_add: ['${TRAP:-CHOWN}'] }, { ports: ['${TRAP:+22:}80'] }]
+  for (const web of traps) {
+    const team = await Team.start()
+    const { Variables } = convert(team, { services: { web } }).request
+    await team.as('mallory', (scene) => scene.deploy(toDeployment(team, { services: { web: {} } }, { Variables: Variables! })))
+    await team.setVariables('admin', { TRAP: 'SYS_ADMIN' })
+    await assert.rejects(team.as('mallory', () => apply(team)), { code: 'not-granted' })
+    assert.deepEqual(await listQuestions(team, await toApply(team)), ['trust-deployer:shop_web'])
+  }
 })
 
 test("a deployer's templates and values get no rights of an admin who applies variables or goes back", async () => {
@@ -285,7 +402,7 @@ test("a deployer's template cannot become a route for a host that was not grante
   })
   await team.as('mallory', () => deploy(team, { services: { web: route('${KEY:+bank.}shop.test') } }))
   await team.setVariables('admin', { KEY: 'new' })
-  assert.ok((await listQuestions(team, APPLY)).includes('trust-deployer:shop_web'))
+  assert.ok((await listQuestions(team, await toApply(team))).includes('trust-deployer:shop_web'))
 })
 
 test('templates that expand without end are refused', async () => {

@@ -1,0 +1,69 @@
+/** Finds the variables whose values differ from those in the settings of the running services, such as images and ports. */
+import { hash } from 'node:crypto'
+import { parseKey, type PendingSettings, type RecordedSettings } from '../../../../shared/api-types/stack-variables.ts'
+import { Expander } from '../../../../shared/compose/variables/expand.ts'
+import type { ReadView } from '../../../store/index.ts'
+import { listServices } from '../records.ts'
+import { createExpansion } from './change.ts'
+import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
+
+export interface SettingsChange {
+  /** The variables whose values differ. */
+  readonly names: readonly string[]
+  readonly before: ReadonlyMap<string, string>
+  readonly after: ReadonlyMap<string, string>
+  /** For the record of a release with the new values. */
+  readonly settings: RecordedSettings
+}
+
+/** Returns undefined if no value differs. @throws invalid-argument `compose-file`, `release-too-large` */
+export function findSettingsChange(view: ReadView, stack: string, record: VariableRecord): SettingsChange | undefined {
+  if (record.Settings === undefined) return undefined
+  const { Names, Sources } = record.Settings
+  // Such a variable may choose a file that the record lacks.
+  const fixed = new Set(record.Fixed.map(({ Name }) => Name))
+  const mentioned = new Set(Sources.Usage.Mentioned)
+  const kept = Object.entries(Sources.Stack).filter(([key]) => fixed.has(parseKey(key).name))
+  const current = Object.entries(readStored(view, stack)).filter(([key]) => {
+    const { name } = parseKey(key)
+    return mentioned.has(name) && !fixed.has(name)
+  })
+  const settings = { ...record.Settings, Sources: { ...Sources, Stack: Object.fromEntries([...kept, ...current]) } }
+  const before = readValues(record.Settings)
+  const after = readValues(settings)
+  const names = Names.filter((name) => before.get(name) !== after.get(name))
+  return names.length === 0 ? undefined : { names, before, after, settings }
+}
+
+function readValues({ Names, Sources }: RecordedSettings): ReadonlyMap<string, string> {
+  const expander = new Expander({ ...Sources, EnvFiles: [] }, createExpansion())
+  const values = new Map<string, string>()
+  for (const name of Names) {
+    const value = expander.lookup(name)
+    if (value !== undefined) values.set(name, value)
+  }
+  return values
+}
+
+/** Hashes all that a client reads to make the new specs. So it cannot write back what another user has replaced since. */
+export function digestSettings(view: ReadView, stack: string): string {
+  const services = listServices(view, stack).map(({ id, specVersion }) => `${id} ${specVersion}`)
+  const versions = [findRunningContent(view, stack), view.get('stackVariables', stack)].map(
+    (each) => each?.meta?.version,
+  )
+  return hash('sha256', JSON.stringify([versions, services.sort()]))
+}
+
+/** Returns what a client needs to make the new specs. @throws see `findSettingsChange` */
+export function describePendingSettings(view: ReadView, stack: string): PendingSettings | undefined {
+  const record = readRecord(findRunningContent(view, stack))
+  const change = record && findSettingsChange(view, stack, record)
+  if (change === undefined || listServices(view, stack).length === 0) return undefined
+  return {
+    Project: change.settings.Project,
+    Names: change.settings.Names,
+    Before: Object.fromEntries(change.before),
+    After: Object.fromEntries(change.after),
+    Digest: digestSettings(view, stack),
+  }
+}

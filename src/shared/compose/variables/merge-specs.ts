@@ -1,0 +1,78 @@
+/** A three-way merge of service specs, in the Engine API's form. */
+import { isSame } from '../meanings.ts'
+import { listed } from '../merge.ts'
+import type { RunningStack } from '../running.ts'
+import { isRecord } from '../schema.ts'
+import { withPatch } from '../spec-patch.ts'
+import { given, tree, type Tree } from '../values.ts'
+import { containerOf } from './templates.ts'
+
+interface Versions<T> {
+  /** What the files give with the earlier values. */
+  readonly before: T
+  /** What they give with the current values. */
+  readonly after: T
+  /** What runs. It also has what the cluster has added, and changes by hand. */
+  readonly current: T
+}
+
+type Identify = (entry: unknown) => unknown
+
+const byTarget: Identify = (entry) => tree(entry)['Target']
+const byFile: Identify = (entry) => tree(tree(entry)['File'])['Name']
+const byPort: Identify = (entry) => {
+  const { HostIP = '', PublishedPort = 0, TargetPort, Protocol } = tree(entry)
+  return JSON.stringify([HostIP, PublishedPort, TargetPort, Protocol])
+}
+
+/** The lists that are merged entry by entry. Any other is replaced. */
+const LISTS: ReadonlyMap<string, Identify> = new Map([
+  ['Mounts', byTarget],
+  ['Networks', byTarget],
+  ['Secrets', byFile],
+  ['Configs', byFile],
+  ['Ports', byPort],
+  ['Constraints', (entry) => entry],
+])
+
+/** A release tells a missing field of these from its default, and a running spec has the defaults. */
+const REPLACED = ['UpdateConfig', 'RollbackConfig']
+
+/** Returns `current` with the changes from `before` to `after`. */
+export function mergeSpecs({ before, after, current }: Versions<Tree>, networks: RunningStack['networks']): Tree {
+  const names = new Map<unknown, string>(networks.map(({ Id, Name }) => [Id, Name]))
+  const Networks = listed(tree(current['TaskTemplate'])['Networks'])
+    .map(tree)
+    .map((each) => ({ ...each, Target: names.get(each['Target']) ?? each['Target'] }))
+  // The cluster has taken the platforms from the earlier image.
+  const hasNewImage = containerOf(before)['Image'] !== containerOf(after)['Image']
+  const TaskTemplate = { Networks, ...(hasNewImage && { Placement: { Platforms: null } }) }
+  return mergeMaps({ before, after, current: withPatch(current, { TaskTemplate }) })
+}
+
+function mergeMaps({ before, after, current }: Versions<Tree>): Tree {
+  const fields = Object.keys({ ...current, ...after }).map(
+    (key) => [key, mergeField(key, { before: before[key], after: after[key], current: current[key] })] as const,
+  )
+  return given(Object.fromEntries(fields))
+}
+
+function mergeField(key: string, { before, after, current }: Versions<unknown>): unknown {
+  if (isSame(before, after)) return current
+  const identify = LISTS.get(key)
+  if (identify !== undefined && Array.isArray(after ?? before))
+    return mergeLists({ before: listed(before), after: listed(after), current: listed(current) }, identify)
+  if (!isRecord(after) || REPLACED.includes(key)) return after
+  return mergeMaps({ before: tree(before), after, current: tree(current) })
+}
+
+function mergeLists({ before, after, current }: Versions<readonly unknown[]>, identify: Identify): readonly unknown[] {
+  const earlier = Map.groupBy(before, identify)
+  const wanted = Map.groupBy(after, identify)
+  const running = Map.groupBy(current, identify)
+  const ids = new Set([...wanted.keys(), ...running.keys()])
+  return [...ids].flatMap((id) => {
+    const isUnchanged = isSame(earlier.get(id), wanted.get(id))
+    return (isUnchanged ? running.get(id) : wanted.get(id)) ?? []
+  })
+}

@@ -1,0 +1,141 @@
+/**
+ * Gives the settings of running services other values: their images, ports, mounts, labels and so on. It converts the
+ * recorded Compose files with the earlier values and with the current ones, as a deployment would. See docs/design/variables.md.
+ */
+import type { ApplyRequest, ReleaseFile, ReleaseService } from '../../api-types/releases.ts'
+import type { PendingSettings } from '../../api-types/stack-variables.ts'
+import { resolvePath } from '../../base/clean-path.ts'
+import { failedPrecondition } from '../../base/errors.ts'
+import { formatPlace, listNames } from '../interpolate.ts'
+import { loadComposeFiles, type ComposeFile, type Variables } from '../load.ts'
+import { isSame } from '../meanings.ts'
+import { listed, withoutPath } from '../merge.ts'
+import { locate } from '../places.ts'
+import { toRelease, type ProjectRelease } from '../release.ts'
+import type { RunningStack } from '../running.ts'
+import { checkShape } from '../schema.ts'
+import { withPatch } from '../spec-patch.ts'
+import { isEnabled } from '../stack.ts'
+import { given, tree, type Tree } from '../values.ts'
+import { mergeSpecs } from './merge-specs.ts'
+import { containerOf } from './templates.ts'
+
+export interface Application {
+  readonly request: ApplyRequest
+  readonly warnings: readonly string[]
+}
+
+/** The leader gives these their values. */
+const TEMPLATE_PATHS = [['environment'], ['env_file'], ['command'], ['entrypoint'], ['healthcheck', 'test']]
+/** Stands for every build. The service keeps its image. */
+const ANY_BUILD = { dockerfile_inline: 'FROM scratch' }
+
+/**
+ * Returns the request that applies a stack's variables. It reads no file of this machine: another user may have written the project.
+ *
+ * @param running must have been read after `pending`
+ * @throws invalid-argument `compose-file`, `interpolation`; failed-precondition `needs-deployment`
+ */
+export function toApplication(stack: string, pending: PendingSettings, running: RunningStack): Application {
+  const { before, after } = convertTwice(stack, pending, running)
+  const Services = after.request.Services.flatMap((service) => {
+    const earlier = before.request.Services.find(({ Spec }) => Spec['Name'] === service.Spec['Name'])
+    return isSame(earlier, service) ? [] : toChangedService(earlier, service, running)
+  })
+  const { Networks, Secrets, Configs } = after.request
+  return {
+    request: {
+      ApplyVariables: true,
+      SettingsDigest: pending.Digest,
+      Services,
+      Networks: listNew(before.request.Networks, Networks),
+      Secrets: selectNewFiles('Secret', Secrets, Services),
+      Configs: selectNewFiles('Config', Configs, Services),
+      DataChecks: listNew(before.checks, after.checks),
+    },
+    warnings: [
+      ...listNew(before.warnings, after.warnings),
+      ...after.questions.map(({ ID, Text }) => `${Text}: deploy it with --confirm ${ID}`),
+    ],
+  }
+}
+
+const listNew = <T>(before: readonly T[], after: readonly T[]): readonly T[] =>
+  after.filter((each) => !before.some((earlier) => isSame(earlier, each)))
+
+function convertTwice(stack: string, pending: PendingSettings, running: RunningStack) {
+  const convert = (values: Variables, confirmed: readonly string[] = []): ProjectRelease =>
+    toRelease(loadSettings(pending, values), { stack, running, confirmed, keepsMissingFiles: true })
+  const listIds = ({ questions }: ProjectRelease): readonly string[] => questions.map(({ ID }) => ID)
+  const before = convert(pending.Before)
+  // A question asks whether a key has only got a new meaning. That is not so if a new value has raised it.
+  const raised = listNew(listIds(before), listIds(convert(pending.After)))
+  return { before, after: convert(pending.After, raised) }
+}
+
+/** Loads the project without the parts whose files and values are missing. */
+function loadSettings({ Project, Names }: PendingSettings, environment: Variables): ComposeFile {
+  const { Folder, Named, Files } = Project
+  const texts = new Map(Object.entries(Files).map(([name, text]) => [resolvePath(Folder, name), text]))
+  const read = (path: string): Uint8Array => new TextEncoder().encode(texts.get(path) ?? '')
+  const known = new Set(Names)
+  const file = loadComposeFiles(Named, {
+    folder: { workingDir: Folder, home: '/', read },
+    environment,
+    stdin: Files['-'] ?? '',
+    keepsTemplate: (_path, text) => listNames(text).some((name) => !known.has(name)),
+  })
+  const reduce = (kind: string, change: (value: Tree) => Tree): Tree =>
+    Object.fromEntries(Object.entries(tree(file.tree[kind])).map(([key, value]) => [key, change(tree(value))]))
+  const settings = {
+    ...file.tree,
+    services: reduce('services', (service) => toSettings(service, environment)),
+    secrets: reduce('secrets', withoutContent),
+    configs: reduce('configs', withoutContent),
+  }
+  checkShape(settings, (path) => locate(file, formatPlace(path)))
+  return { ...file, tree: settings }
+}
+
+function toSettings(service: Tree, environment: Variables): Tree {
+  const { profiles, image, pull_policy: policy } = service
+  const build = service['build'] ? ANY_BUILD : undefined
+  // Another service may run the image that a disabled one builds.
+  if (!isEnabled(service, environment)) return given({ profiles, image, pull_policy: policy, build })
+  return given({ ...TEMPLATE_PATHS.reduce(withoutPath, service), build })
+}
+
+const withoutContent = ({ name, external }: Tree): Tree => given({ name, external, content: '' })
+
+function toChangedService(
+  before: ReleaseService | undefined,
+  after: ReleaseService,
+  { specs, networks }: RunningStack,
+): readonly ReleaseService[] {
+  const { Spec, Build, Shipped, DependsOn = [], PreStart = [] } = after
+  if (before === undefined || !isSame([before.Build, before.Shipped], [Build, Shipped]))
+    throw failedPrecondition(
+      'needs-deployment',
+      `with these values, ${String(Spec['Name'])} needs other files of the project; deploy the stack instead`,
+    )
+  const current = specs.map(tree).find(({ Name }) => Name === Spec['Name'])
+  if (current === undefined) return []
+  const merged = mergeSpecs({ before: before.Spec, after: Spec, current }, networks)
+  const steps = PreStart.map((step) => {
+    const hasOwnImage = containerOf(step)['Image'] !== containerOf(Spec)['Image']
+    const ContainerSpec = { Image: containerOf(merged)['Image'] }
+    return hasOwnImage ? step : withPatch(step, { TaskTemplate: { ContainerSpec } })
+  })
+  return [{ Spec: merged, DependsOn, PreStart: steps }]
+}
+
+/** Returns the files that the services did not have. Without `Data`, each is the one that the cluster has. */
+function selectNewFiles(
+  kind: 'Secret' | 'Config',
+  files: readonly ReleaseFile[],
+  services: readonly ReleaseService[],
+): readonly ReleaseFile[] {
+  const references = services.flatMap(({ Spec }) => listed(containerOf(Spec)[`${kind}s`]).map(tree))
+  const names = new Set(references.filter((each) => !each[`${kind}ID`]).map((each) => each[`${kind}Name`]))
+  return files.filter(({ Name }) => names.has(Name)).map(({ Data: _empty, ...file }) => file)
+}
