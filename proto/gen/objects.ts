@@ -1378,7 +1378,11 @@ export interface TaskStatus {
   readonly appliedBy: string;
   readonly appliedAtMs: number;
   /** What `error` means. Absent before feature level 8, so read it with `findTaskCause`. */
-  readonly cause?: StoredTaskCause | undefined;
+  readonly cause?:
+    | StoredTaskCause
+    | undefined;
+  /** The node has seen the task's process alive, after it has got `Task.needs_confirmation`. */
+  readonly isConfirmed?: boolean | undefined;
 }
 
 /** src/shared/causes/tasks.ts lists the codes, and the facts of each. */
@@ -1463,6 +1467,10 @@ export interface Task {
   /** Absent unless its stack was contained when the task was made. */
   readonly containment?:
     | Containment
+    | undefined;
+  /** A release has watched it for long enough, and waits for `TaskStatus.is_confirmed`. */
+  readonly needsConfirmation?:
+    | boolean
     | undefined;
   /** Only for a task of `essaim stack run`. It has no `service_id`, so nothing replaces it or sends it requests. */
   readonly oneOff?: Task_OneOff | undefined;
@@ -11234,6 +11242,7 @@ function createBaseTaskStatus(): TaskStatus {
     appliedBy: "",
     appliedAtMs: 0,
     cause: undefined,
+    isConfirmed: undefined,
   };
 }
 
@@ -11265,6 +11274,9 @@ export const TaskStatus = {
     }
     if (message.cause !== undefined) {
       StoredTaskCause.encode(message.cause, writer.uint32(482).fork()).ldelim();
+    }
+    if (message.isConfirmed !== undefined) {
+      writer.uint32(880).bool(message.isConfirmed);
     }
     return writer;
   },
@@ -11339,6 +11351,13 @@ export const TaskStatus = {
 
           message.cause = StoredTaskCause.decode(reader, reader.uint32());
           continue;
+        case 110:
+          if (tag !== 880) {
+            break;
+          }
+
+          message.isConfirmed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11366,6 +11385,7 @@ export const TaskStatus = {
     message.cause = (object.cause !== undefined && object.cause !== null)
       ? StoredTaskCause.fromPartial(object.cause)
       : undefined;
+    message.isConfirmed = object.isConfirmed ?? undefined;
     return message;
   },
 };
@@ -11652,6 +11672,7 @@ function createBaseTask(): Task {
     readyPorts: undefined,
     earlierDatabase: undefined,
     containment: undefined,
+    needsConfirmation: undefined,
     oneOff: undefined,
   };
 }
@@ -11741,6 +11762,9 @@ export const Task = {
     }
     if (message.containment !== undefined) {
       Containment.encode(message.containment, writer.uint32(1202).fork()).ldelim();
+    }
+    if (message.needsConfirmation !== undefined) {
+      writer.uint32(880).bool(message.needsConfirmation);
     }
     if (message.oneOff !== undefined) {
       Task_OneOff.encode(message.oneOff, writer.uint32(1042).fork()).ldelim();
@@ -11951,6 +11975,13 @@ export const Task = {
 
           message.containment = Containment.decode(reader, reader.uint32());
           continue;
+        case 110:
+          if (tag !== 880) {
+            break;
+          }
+
+          message.needsConfirmation = reader.bool();
+          continue;
         case 130:
           if (tag !== 1042) {
             break;
@@ -12017,6 +12048,7 @@ export const Task = {
     message.containment = (object.containment !== undefined && object.containment !== null)
       ? Containment.fromPartial(object.containment)
       : undefined;
+    message.needsConfirmation = object.needsConfirmation ?? undefined;
     message.oneOff = (object.oneOff !== undefined && object.oneOff !== null)
       ? Task_OneOff.fromPartial(object.oneOff)
       : undefined;

@@ -48,6 +48,8 @@ export class SimWorker {
   worker: NodeWorker | undefined
   /** How long a container takes to stop. */
   stopMs = 0
+  /** How long it takes to notice that a task has ended. */
+  exitReportMs = 0
   /** With an address, the leader chooses the node for builds and for copies of images. */
   peerAddress = ''
   readonly #around: WorkerContext
@@ -143,7 +145,9 @@ export class SimWorker {
                 }),
               ),
             ),
-          wait: (signal) => guard(() => base.wait(signal)),
+          wait: (signal) =>
+            guard(() => (this.exitReportMs > 0 ? base.wait(signal).finally(() => sleep(clock, this.exitReportMs)) : base.wait(signal))),
+          isAlive: () => guard(() => Promise.resolve(this.containers.isRunning(id))),
           shutdown: (signal) =>
             guard(async () => {
               if (this.stopMs > 0) await sleep(clock, this.stopMs)

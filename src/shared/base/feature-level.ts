@@ -40,6 +40,9 @@ export const PROJECTS_LEVEL = 8
 /** Needed for `DataPlace`, which an earlier build drops. Without places, no database is checked or upgraded. */
 export const DATA_PLACES_LEVEL = 8
 
+/** Needed for `Task.needs_confirmation`, which an earlier build neither keeps nor answers. */
+export const LIFE_CHECKS_LEVEL = 8
+
 /** Needed for `Task.one_off`. An earlier build drops it, and would never end such a task. */
 export const RUNS_LEVEL = 8
 

@@ -10,6 +10,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../shared/base/tcp-listeners.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import type { ContainerInspect } from '../../shared/api-types/containers.ts'
+import { identify } from '../../shared/base/process-identity.ts'
 import { withoutCache } from '../../shared/base/resource-counters.ts'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
@@ -104,6 +105,7 @@ export function containerController(components: ControllerComponents, task: () =
     shutdown: () => controller.shutdown(),
     remove: () => controller.remove(),
     facts: () => controller.facts(),
+    isAlive: () => controller.isAlive(),
     counters: () => controller.counters(),
     logs: (options, signal) => controller.logs(options, signal),
   }
@@ -397,6 +399,11 @@ class ContainerController {
       container: { containerId: container.Id, pid, exitCode, imageVolumes, ...(database && { database }) },
       ports: await this.#ports(container.Id),
     }
+  }
+
+  async isAlive(): Promise<boolean> {
+    const state = (await this.#inspectBriefly())?.State
+    return state?.Running === true && state.Health?.Status !== 'unhealthy' && identify(state.Pid) !== undefined
   }
 
   async counters(): Promise<TaskCounters> {

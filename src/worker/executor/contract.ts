@@ -58,6 +58,8 @@ export interface TaskController {
   /** Removes everything of the task. Kills it if it still runs. */
   remove(): Promise<void>
   facts(): Promise<TaskFacts>
+  /** Returns whether the task's process runs now, and is not unhealthy. `wait` can take seconds to tell. */
+  isAlive?(): Promise<boolean>
   /** Measures the running task. Absent if the task has no processes of its own. */
   counters?(): Promise<TaskCounters>
   logs(options: LogOptions, signal: AbortSignal): AsyncIterable<TaskLogEntry>

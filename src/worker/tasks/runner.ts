@@ -74,6 +74,7 @@ export class TaskRunner {
 
   start(): void {
     this.#loop ??= this.#run()
+    void this.#maybeConfirm()
   }
 
   /** Applies a newer version of the task. A changed desired state also interrupts a running step. */
@@ -82,6 +83,20 @@ export class TaskRunner {
     if (isOutdated(task.status, this.#status)) this.#components.report(task.id, this.#status)
     if (interrupts(this.#step, task.desiredState)) this.#operation?.abort(new Error('the desired state has changed'))
     this.#wake?.()
+    void this.#maybeConfirm()
+  }
+
+  /** Tells a release that the task is alive. If it is not, the report of its end is the answer. */
+  async #maybeConfirm(): Promise<void> {
+    const { id, needsConfirmation, status } = this.#task
+    if (needsConfirmation !== true || status?.isConfirmed === true) return
+    const isAlive = await this.#controller.isAlive?.().catch((error: unknown) => {
+      this.#components.logger.warn({ taskId: id, error: messageOf(error) }, 'container of a task could not be inspected')
+      return false
+    })
+    if (isAlive === false || this.#status.state !== TaskState.RUNNING || this.#closed.signal.aborted) return
+    this.#status = { ...this.#status, isConfirmed: true }
+    this.#components.report(id, this.#status)
   }
 
   /** Stops managing the task. Its container keeps running. */

@@ -85,6 +85,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.desiredState !== after.desiredState ||
     before.annotations?.name !== after.annotations?.name ||
     before.draining !== after.draining ||
+    before.needsConfirmation !== after.needsConfirmation ||
     before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||

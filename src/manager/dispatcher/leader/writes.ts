@@ -22,7 +22,12 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   if (task === undefined || status === undefined) return 'task-gone'
   if (task.nodeId !== nodeId) return 'not-its-task'
   const current = task.status
-  if (current !== undefined && !isNewStatus(current, status)) return 'no-news'
+  if (current !== undefined && !isNewStatus(current, status)) {
+    if (status.isConfirmed !== true || current.isConfirmed === true) return 'no-news'
+    // The time of the status stays that of the task's start.
+    view.update('task', { ...task, status: { ...current, isConfirmed: true } })
+    return 'written'
+  }
   view.update('task', { ...task, status: { ...status, appliedBy: nodeId, appliedAtMs: nowMs } })
   return 'written'
 }

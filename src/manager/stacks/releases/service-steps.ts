@@ -8,6 +8,7 @@ import { listWaiting } from '../../volumes/index.ts'
 import { holdUntilStart } from './data-steps.ts'
 import { failureActionOf, isProven } from './judge.ts'
 import { judgeStart, judgeStep } from './judge.ts'
+import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
 import { lacksDependency } from './outages.ts'
 import { awaitPoints } from './point-steps.ts'
@@ -152,6 +153,9 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   })
   const unproven = watched.filter(({ step, census }) => !isProven(run, step, census))
   if (unproven.length > 0) return CONTINUE
+  const unconfirmed = watched.flatMap(({ census }) => listUnconfirmed(run.view, census))
+  askForConfirmation(run.view, unconfirmed)
+  if (unconfirmed.length > 0) return CONTINUE
   for (const { step, census } of watched) noteFewRequests(run, step, census)
   run.end(watch)
   return CONTINUE

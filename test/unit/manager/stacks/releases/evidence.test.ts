@@ -147,6 +147,15 @@ test('a version with uploads may load behind its open port, but may not hang or 
   assert.match(await releaseWithUploads(() => 3_000), /slow-answers|no-answers/)
 })
 
+test('a crash within the watch fails the release, however late its node reports it', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {} } })
+  for (const worker of scene.cluster.workers) worker.exitReportMs = 20_000
+  const { State, Error } = await scene.deploy({ services: { web: { exits: 1, runsMs: 4_500 } } })
+  assert.equal(State, 'failed')
+  assert.match(Error!, /exit/)
+})
+
 test('without any request, health decides', async () => {
   assert.equal(await release({ ...STEADY, pagesPerSecond: 0 }, FAST, () => Infinity), 'complete')
 })

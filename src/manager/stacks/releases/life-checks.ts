@@ -1,0 +1,36 @@
+/**
+ * Asks the nodes whether new tasks have survived their watch. Silence is no evidence: a busy node reports a crash many
+ * seconds late, while its heartbeats arrive in time.
+ */
+import { Task, TaskState } from '../../../../proto/gen/objects.ts'
+import { LIFE_CHECKS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { isLost, nsToMs, stateOf } from '../../task-rules/task-life.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
+import type { TaskCensus } from './observe.ts'
+
+/** A shorter `monitor` is how a file switches the watch off. */
+const MIN_WATCH_MS = 1_000
+/** For one transaction. The next round asks for the other tasks. */
+const MAX_TASKS = 100
+const MAX_BYTES = 256 << 10
+
+/** Returns the running tasks that their nodes have yet to confirm. Earlier builds cannot. */
+export function listUnconfirmed(view: ReadView, { service, slots }: TaskCensus): readonly Task[] {
+  const isWatched = nsToMs(service.spec?.update?.monitorNs ?? Infinity) >= MIN_WATCH_MS
+  if (!isWatched || (view.cluster()?.featureLevel ?? 0) < LIFE_CHECKS_LEVEL) return []
+  return slots.flat().filter((task) => {
+    const node = view.get('node', task.nodeId)
+    const canConfirm = !isLost(node) && (node?.description?.featureLevel ?? 0) >= LIFE_CHECKS_LEVEL
+    return canConfirm && stateOf(task) === TaskState.RUNNING && task.status?.isConfirmed !== true
+  })
+}
+
+export function askForConfirmation(view: WriteView, tasks: readonly Task[]): void {
+  const unasked = tasks.filter(({ needsConfirmation }) => needsConfirmation !== true)
+  let bytes = 0
+  for (const [index, task] of unasked.slice(0, MAX_TASKS).entries()) {
+    bytes += Task.encode(task).pos
+    if (index > 0 && bytes > MAX_BYTES) return
+    view.update('task', { ...task, needsConfirmation: true })
+  }
+}
