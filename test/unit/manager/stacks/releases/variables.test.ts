@@ -106,7 +106,6 @@ const service = fc.record(
     platform: setting('', 'linux/amd64'),
     deploy: fc.record(
       {
-        replicas: setting('0', '1'),
         resources: fc.record({ limits: fc.record({ memory: setting('10', '0', 'm') }) }),
         placement: fc.record({ constraints: fc.tuple(setting('node.hostname != x', 'y')) }),
         update_config: fc.record({ order: setting('', 'start-first') }),
@@ -118,7 +117,7 @@ const service = fc.record(
 )
 const value = fc.constantFrom('one', 'two words', 'pa$A', '{{x}}', '')
 const project = fc.record({
-  services: fc.record({ web: service, db: service }),
+  services: fc.record({ web: service, db: service, queue: fc.record({ scale: setting('0', '1') }) }),
   secrets: fc.record({ key: fc.record({ content: template }) }),
   files: fc.record({ '.env': envFile, 'web.env': envFile, 'tracked.env': envFile }),
   shell: fc.dictionary(name, value, { maxKeys: 1 }),
