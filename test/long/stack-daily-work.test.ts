@@ -81,7 +81,7 @@ before(async () => {
 after(() => scene[Symbol.asyncDispose]())
 
 test('a good release ends with its URLs', async () => {
-  assert.match(await run('cd mine; essaim stack deploy shop'), /is complete[^]*http:\/\/shop\.example\.org/)
+  assert.match(await run('cd mine; essaim stack deploy shop'), /is complete[^]*https:\/\/shop\.example\.org/)
 })
 
 test('variables reach every kind of setting without a checkout, and a deployment then changes nothing', async () => {
@@ -89,7 +89,7 @@ test('variables reach every kind of setting without a checkout, and a deployment
     essaim stack env set shop TOKEN=t2 WORD=two ROOT=two TYPO=1`)
   const { Plan, Release, Error } = await runForJson('essaim stack env apply --confirm lost-domain:shop.example.org shop')
   assert.equal(Error, undefined)
-  assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['http://store.example.org'] })
+  assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['https://store.example.org'] })
   assert.partialDeepStrictEqual(Release?.Steps, [{ Kind: 'job', Name: 'shop_migrate', State: 'done' }])
   assert.match(Plan!.Warnings.join(), /no service uses .*TYPO/)
   assert.equal(await scene.visit('store.example.org'), 'one')
@@ -121,7 +121,7 @@ test("an admin applies a setting of the deployer's stack in the dashboard", asyn
 
 test('a rollback returns settings, and on request the old values, and applying them again asks', async () => {
   const { Release } = await runForJson('essaim stack rollback --old-variables shop 1')
-  assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['http://shop.example.org'] })
+  assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['https://shop.example.org'] })
   assert.equal(await run(`essaim exec shop_web sh -c 'echo $WORD'`), 'one')
   assert.partialDeepStrictEqual(listQuestions(await runForJson('essaim stack env apply shop')), ['undone-variables'])
 })

@@ -16,7 +16,7 @@ import { contentOf, listReleases, listServices } from '../records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
 import { withContainer } from '../specs.ts'
 import { VariableChange } from './change.ts'
-import { listFiles, planPayloads, withPayloads } from './payloads.ts'
+import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
 import { digestSettings, findSettingsChange, type SettingsChange } from './settings.ts'
 
@@ -111,11 +111,12 @@ function listEmptied(change: SettingsChange | undefined): readonly string[] {
 }
 
 function listSubjects(
-  { writer: { view, stack } }: Draft,
+  draft: Draft,
   content: ReleaseContent,
   { newerJobs = [] }: VariableRecord,
   sent: WantedStack,
 ): readonly Subject[] {
+  const { view, stack } = draft.writer
   const running = new Map(listServices(view, stack).flatMap(({ spec }) => (spec ? [[nameOf({ spec }), spec]] : [])))
   const unknown = sent.services.find(({ name, preStartOf }) => !running.has(preStartOf || name))
   if (unknown) throw invalidArgument('bad-release', `ApplyVariables cannot add the service ${unknown.name}`)
@@ -124,7 +125,7 @@ function listSubjects(
   return [...running].map(([name, current]) => {
     const known = content.services.find((each) => each.name === name) ?? ReleaseService.create({ hasOrder: true })
     const changed = sent.services.find((each) => each.name === name)
-    const spec = changed?.spec ?? current
+    const spec = changed?.spec ? withKeptFiles(draft, sent, changed.spec) : current
     // What the client has copied from the running spec does not tell whether the file has written a default.
     const chooseEntry = (config: 'update' | 'rollback'): ReleaseService =>
       changed === undefined || isDeepStrictEqual(spec[config], current[config]) ? known : changed

@@ -3,7 +3,7 @@ import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../..
 import type { WantedStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { Draft } from '../draft.ts'
-import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from '../plan-files.ts'
+import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadKind } from '../plan-files.ts'
 import { stackOfSpec } from '../records.ts'
 import { withContainer } from '../specs.ts'
 import type { VariableChange } from './change.ts'
@@ -35,6 +35,17 @@ export function planPayloads(
     })
   })
   return new Map(entries)
+}
+
+/** Finds the stack's own files that a sent spec only names, so that they get new content too. */
+export function withKeptFiles(draft: Draft, { keptSecrets, keptConfigs }: WantedStack, spec: ServiceSpec): ServiceSpec {
+  const resolve = (kind: PayloadKind, kept: readonly string[]): readonly FileReference[] =>
+    referencesOf(kind, spec).map((reference) => {
+      const isKept = reference.objectId === '' && kept.includes(reference.objectName)
+      const file = isKept ? findCurrentVersion(draft, kind, reference.objectName) : undefined
+      return file ? { ...reference, objectId: file.id, objectName: nameOf(file) } : reference
+    })
+  return withContainer(spec, { secrets: resolve('secret', keptSecrets), configs: resolve('config', keptConfigs) })
 }
 
 /** Names the changed files as a deployment does. The planner chooses their versions. */
