@@ -120,19 +120,24 @@ export function followWindowSize(cli: Cli, client: EngineClient, path: string, r
   const { stdout } = cli
   // Send one size after another, so that the last one remains.
   const sending = new SerialQueue()
+  // A call to a node that has died would keep the client from ending.
+  const stopped = new AbortController()
   const resize = (more: number): void => {
     const size = consoleSize(cli)
     if (size === undefined || size[0] === 0) return
     // Ignore errors. The container may have ended, and `copyStreams` notices that.
     sending
-      .run(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more } }))
+      .run(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more }, signal: stopped.signal }))
       .catch(() => undefined)
   }
   const send = (): void => resize(0)
   if (redraw) resize(1)
   send()
   stdout.on('resize', send)
-  return () => stdout.off('resize', send)
+  return () => {
+    stdout.off('resize', send)
+    stopped.abort()
+  }
 }
 
 /** Signals that end or control a process. The client handles the others itself. */
