@@ -74,7 +74,14 @@ before(async () => {
     mkdir new; printf 'FROM base:1\\nENV NEW=yes' >new/Dockerfile; essaim build --quiet --tag base:2 new`)
   const stacks = ['shop', 'late', 'gap', 'blog', 'safe'].map((name) => `--stack ${name}`).join(' ')
   await scene.users.add('dev', `--role deployer ${stacks} --image base --domain '*.example.org' --port 8080-8081`)
-  scene.commit('shop', { ...siteFiles('', 'one'), 'compose.yaml': SHOP, 'conf/a': 'conf\n', 'conf/b': 'other\n', 'web.env': 'WORD=one', 'job.env': 'ROOT=one' })
+  scene.commit('shop', {
+    ...siteFiles('', 'one'),
+    'compose.yaml': SHOP,
+    'conf/a': 'conf\n',
+    'conf/b': 'other\n',
+    'web.env': 'WORD=one',
+    'job.env': 'ROOT=one',
+  })
   await run(`git clone -q shop.git mine; essaim stack env set shop TOKEN=t1
     for n in 1 2; do echo k$n | docker secret create shop_key$n -; done`)
 })
@@ -87,7 +94,9 @@ test('a good release ends with its URLs', async () => {
 test('variables reach every kind of setting without a checkout, and a deployment then changes nothing', async () => {
   await run(`essaim stack env set shop TAG=2 PORT=8081 SITE=store MEMORY=96m WORKERS=2 NETWORK=rear KEY_VERSION=2
     essaim stack env set shop TOKEN=t2 WORD=two ROOT=two TYPO=1`)
-  const { Plan, Release, Error } = await runForJson('essaim stack env apply --confirm lost-domain:shop.example.org shop')
+  const { Plan, Release, Error } = await runForJson(
+    'essaim stack env apply --confirm lost-domain:shop.example.org shop',
+  )
   assert.equal(Error, undefined)
   assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['https://store.example.org'] })
   assert.partialDeepStrictEqual(Release?.Steps, [{ Kind: 'job', Name: 'shop_migrate', State: 'done' }])
@@ -151,19 +160,28 @@ test('an alert soon after a release names it and its rollback', async () => {
   await run('essaim stack rm late')
 })
 
-const ROUTED = { labels: { 'traefik.http.routers.gap.rule': 'Host(`gap.example.org`)' }, expose: [80], environment: { KEY: '$KEY' } }
+const ROUTED = {
+  labels: { 'traefik.http.routers.gap.rule': 'Host(`gap.example.org`)' },
+  expose: [80],
+  environment: { KEY: '$KEY' },
+}
 
 test('a forgotten variable and a renamed service ask together', async () => {
   await run(`KEY=k ${writeStack('gap', { ...ROUTED, volumes: ['data:/data'] }, { data: {} })}`)
   const result = await runForJson(writeStack('gap', ROUTED, {}, 'renamed'))
-  assert.deepEqual([result.Error?.Code, listQuestions(result)], ['unconfirmed', ['empty-variables', 'old-service:gap_app']])
+  assert.deepEqual(
+    [result.Error?.Code, listQuestions(result)],
+    ['unconfirmed', ['empty-variables', 'old-service:gap_app']],
+  )
 })
 
 test('a request is not held for ever if the gap of a release does not end', async (t) => {
   const deaf = { ...ROUTED, volumes: ['data:/data'], command: ['sleep', '1000'] }
   await run(`KEY=k ${writeStack('gap', deaf, { data: {} })} --detach`)
   await eventually('the new task', () => run('essaim stack ps gap | grep Starting'))
-  const answer = await run(`curl -sm 150 -o /dev/null -w '%{http_code} %{time_total}' -H 'Host: gap.example.org' ${scene.host.address}`)
+  const answer = await run(
+    `curl -sm 150 -o /dev/null -w '%{http_code} %{time_total}' -H 'Host: gap.example.org' ${scene.host.address}`,
+  )
   t.diagnostic(answer)
   assert.match(answer, /^503 /)
   await run('essaim stack cancel gap')
@@ -183,7 +201,29 @@ test('a command wakes a sleeping preview, and the dashboard opens a shell in it'
   const page = await browser.open(await dashboard.link())
   await page.goto(`${dashboard.origin}/#/services/${Stack}_web`)
   await page.getByRole('button', { name: 'Shell', exact: true }).first().click()
-  await page.getByText(/[~/] #/).first().waitFor()
+  await page
+    .getByText(/[~/] #/)
+    .first()
+    .waitFor()
+})
+
+test("a preview's second host yields to the host of another preview", async () => {
+  await scene.push('blog', { 'site/index.html': 'api' }, 'try-api')
+  const rule = '        traefik.http.routers.zapi.rule: Host(`api.example.org`)\n'
+  const { State, Error } = await scene.push('blog', siteFiles('blog.example.org', 'new', rule), 'try')
+  assert.match(State, /complete|sleeping/, Error)
+  assert.equal(await scene.visit('try-api.test.example.org'), 'api')
+})
+
+test('a refused commit is tried again in a preview, but not after a rollback', async () => {
+  await scene.push('blog', { 'site/index.html': 'two' })
+  const files = siteFiles('blog.example.org', 'three', '  other: { image: "base:9", scale: 0 }')
+  assert.equal((await scene.push('blog', files)).State, 'refused')
+  await run('essaim stack rollback blog')
+  assert.equal((await scene.push('blog', files, 'try')).State, 'refused')
+  await scene.run('docker tag base:1 base:9')
+  await scene.until('blog', 'try', ({ State }) => State === 'complete' || State === 'sleeping')
+  assert.equal(await scene.visit('blog.example.org'), 'main')
 })
 
 async function openShell(stack: string, service: string): Promise<Terminal> {

@@ -146,7 +146,11 @@ export class SimWorker {
               ),
             ),
           wait: (signal) =>
-            guard(() => (this.exitReportMs > 0 ? base.wait(signal).finally(() => sleep(clock, this.exitReportMs)) : base.wait(signal))),
+            guard(() =>
+              this.exitReportMs > 0
+                ? base.wait(signal).finally(() => sleep(clock, this.exitReportMs))
+                : base.wait(signal),
+            ),
           isAlive: () => guard(() => Promise.resolve(this.containers.isRunning(id))),
           shutdown: (signal) =>
             guard(async () => {

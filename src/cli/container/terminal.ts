@@ -127,7 +127,12 @@ export function followWindowSize(cli: Cli, client: EngineClient, path: string, r
     if (size === undefined || size[0] === 0) return
     // Ignore errors. The container may have ended, and `copyStreams` notices that.
     sending
-      .run(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more }, signal: stopped.signal }))
+      .run(() =>
+        client.json('POST', `${path}/resize`, {
+          query: { h: size[0] + more, w: size[1] + more },
+          signal: stopped.signal,
+        }),
+      )
       .catch(() => undefined)
   }
   const send = (): void => resize(0)

@@ -180,7 +180,13 @@ const apply: CommandSpec = {
   name: 'apply',
   arguments: '<stack>',
   help: "Give the running services the stack's current variables, and change nothing else",
-  options: [...START_OPTIONS, CONFIRM, { flags: '--dry-run', help: 'Only show what would change' }, PREVIEWS, ...IMAGE_OPTIONS],
+  options: [
+    ...START_OPTIONS,
+    CONFIRM,
+    { flags: '--dry-run', help: 'Only show what would change' },
+    PREVIEWS,
+    ...IMAGE_OPTIONS,
+  ],
   async run(cli, [stack = ''], options) {
     const needsPlan = options['dryRun'] === true || options['timeout'] !== undefined
     if (needsPlan && options['previews'] === true)

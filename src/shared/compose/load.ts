@@ -66,7 +66,8 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
   const whole = withoutIncludes(loadTogether(files, loading))
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
   const readTemplates: ComposeFile['readTemplates'] = (at) => {
-    const keepsTemplate = (path: Path, text: string): boolean => at(path) || options.keepsTemplate?.(path, text) === true
+    const keepsTemplate = (path: Path, text: string): boolean =>
+      at(path) || options.keepsTemplate?.(path, text) === true
     return hasTemplates ? loadTogether(files, { ...loading, origins: [], keepsTemplate }) : whole
   }
   const isPassedOver = named.length === 0 && !options.environment['COMPOSE_FILE'] && environment['COMPOSE_FILE']

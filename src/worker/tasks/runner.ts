@@ -91,7 +91,10 @@ export class TaskRunner {
     const { id, needsConfirmation, status } = this.#task
     if (needsConfirmation !== true || status?.isConfirmed === true) return
     const isAlive = await this.#controller.isAlive?.().catch((error: unknown) => {
-      this.#components.logger.warn({ taskId: id, error: messageOf(error) }, 'container of a task could not be inspected')
+      this.#components.logger.warn(
+        { taskId: id, error: messageOf(error) },
+        'container of a task could not be inspected',
+      )
       return false
     })
     if (isAlive === false || this.#status.state !== TaskState.RUNNING || this.#closed.signal.aborted) return

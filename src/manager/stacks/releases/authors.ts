@@ -201,7 +201,11 @@ function findBasis({ draft, plan, rollbackTo }: AuthorCheck, { name, preStartOf 
   return contentOf(view, { id: releaseId(stack, rollbackTo) }).services.find((each) => each.name === name)?.spec
 }
 
-function findAuthors({ draft, plan }: AuthorCheck, { name, spec }: Written, basis: ServiceSpec | undefined): SpecAuthors {
+function findAuthors(
+  { draft, plan }: AuthorCheck,
+  { name, spec }: Written,
+  basis: ServiceSpec | undefined,
+): SpecAuthors {
   const { view, deployerId } = draft.writer
   if (draft.isRollback) return spec.authors ?? readAuthors(view, basis)
   if (draft.kind === 'variables') return addVariableAuthors(draft, name, spec, basis)
@@ -213,7 +217,12 @@ function findAuthors({ draft, plan }: AuthorCheck, { name, spec }: Written, basi
 }
 
 /** The authors of the record and of the values have chosen an image or a mount that is new. */
-function addVariableAuthors(draft: Draft, name: string, spec: ServiceSpec, basis: ServiceSpec | undefined): SpecAuthors {
+function addVariableAuthors(
+  draft: Draft,
+  name: string,
+  spec: ServiceSpec,
+  basis: ServiceSpec | undefined,
+): SpecAuthors {
   const { image, paths } = readAuthors(draft.writer.view, basis)
   const authors = draft.variableAuthors.get(name) ?? []
   const keepsMounts = isDeepStrictEqual(containerOf(spec)?.mounts, containerOf(basis)?.mounts)

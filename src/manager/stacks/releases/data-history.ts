@@ -36,8 +36,7 @@ export function isDeployment(view: ReadView, release: Release): boolean {
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
-    if (isDeployment(view, release) && release.state === ReleaseState.COMPLETE)
-      return release.steps.some(isChange)
+    if (isDeployment(view, release) && release.state === ReleaseState.COMPLETE) return release.steps.some(isChange)
     return hasChangedData(view, release)
   })
 }

@@ -1,12 +1,6 @@
 /** Plans the changes of a stack's services, by making them on the draft in the order of the release. */
 import { isDeepStrictEqual } from 'node:util'
-import {
-  MountType,
-  NodeAvailability,
-  PublishMode,
-  ReleaseService,
-  StepKind,
-} from '../../../../proto/gen/objects.ts'
+import { MountType, NodeAvailability, PublishMode, ReleaseService, StepKind } from '../../../../proto/gen/objects.ts'
 import type { ImageBuild, NetworkAttachmentConfig, ReleaseDependency } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { WantedStack } from '../../../../proto/gen/releases.ts'

@@ -231,7 +231,13 @@ export const RollbackRequest = z.object({
 export type RollbackRequest = Infer<typeof RollbackRequest>
 
 const SETTINGS_FIELDS = {
-  Services: true, Networks: true, Secrets: true, Configs: true, ResolveImage: true, RegistryAuth: true, DataChecks: true,
+  Services: true,
+  Networks: true,
+  Secrets: true,
+  Configs: true,
+  ResolveImage: true,
+  RegistryAuth: true,
+  DataChecks: true,
 } as const
 
 /** Makes a new release from what runs, with the stack's current variables. */

@@ -1,7 +1,13 @@
 /** Describes how a release was made from variables. It leaves out each value that the release does not use. */
 import type { ReleaseRequest } from '../../api-types/releases.ts'
 import { DOT_ENV, parseKey, selectKeys, toFileKey } from '../../api-types/stack-variables.ts'
-import type { RecordedProject, RecordedSettings, ReleaseVariables, VariableFile, VariableSources } from '../../api-types/stack-variables.ts'
+import type {
+  RecordedProject,
+  RecordedSettings,
+  ReleaseVariables,
+  VariableFile,
+  VariableSources,
+} from '../../api-types/stack-variables.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
@@ -11,7 +17,14 @@ import { nameOf } from '../names.ts'
 import { parseText, tree, type Tree } from '../values.ts'
 import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
 import { Expander, toGeneralVariables } from './expand.ts'
-import { classifyUse, isTemplatePath, readLabelFiles, withIndirectNames, type Reference, type VariableUse } from './references.ts'
+import {
+  classifyUse,
+  isTemplatePath,
+  readLabelFiles,
+  withIndirectNames,
+  type Reference,
+  type VariableUse,
+} from './references.ts'
 import { findTemplates, listEnvironmentLines, unlessInvalid } from './templates.ts'
 
 interface Recording extends Pick<Conversion, 'stack' | 'file' | 'services'> {
@@ -54,10 +67,7 @@ export function recordVariables(recording: Recording): RecordedVariables {
     }),
   )
   const Payloads = findPayloads(recording, written)
-  const lines = [
-    ...Services.flatMap(listEnvironmentLines),
-    ...Payloads.map(({ Content }) => Content),
-  ]
+  const lines = [...Services.flatMap(listEnvironmentLines), ...Payloads.map(({ Content }) => Content)]
   const record = {
     // The secret of a build must not stay in the cluster.
     Sources: selectSources(recording, lines.flatMap(listReferences)),
@@ -124,7 +134,11 @@ function listDefaultLines({ defaults, shell, stackVariables }: ComposeFile): rea
 }
 
 /** Returns the sources of these names, and of the env files. A line in git stays although the stack replaces it, for the day when that ends. */
-function selectSources(recording: Recording, wanted: readonly string[], files = recording.envFiles.all): VariableSources {
+function selectSources(
+  recording: Recording,
+  wanted: readonly string[],
+  files = recording.envFiles.all,
+): VariableSources {
   const { file, envFiles, isLocal } = recording
   const toFile = (path: string, lines: readonly EnvLine[]): VariableFile => ({
     Name: toFileName(file, path),

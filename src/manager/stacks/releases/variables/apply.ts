@@ -72,7 +72,11 @@ export function planApplication(draft: Draft, target: VariablesTarget): WantedSt
 }
 
 /** Returns the request without its services. */
-function describeStack({ writer: { view, stack } }: Draft, sent: WantedStack, files: Partial<WantedStack>): WantedStack {
+function describeStack(
+  { writer: { view, stack } }: Draft,
+  sent: WantedStack,
+  files: Partial<WantedStack>,
+): WantedStack {
   const { networks, externalNetworks, keptSecrets, keptConfigs } = sent
   const ofProject = listReleases(view, stack).find(
     ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
@@ -143,7 +147,10 @@ function chooseSpec(draft: Draft, subject: Subject, next: ServiceSpec): ServiceS
   const undone = `a rollback or a restore has undone the release of the job ${entry.name}`
   if (hasNewSettings) {
     if (isUndone && imageOf(next) === imageOf(current))
-      draft.questions.push({ ID: `undone-job:${entry.name}`, Text: `${undone}, which would run again with the same image` })
+      draft.questions.push({
+        ID: `undone-job:${entry.name}`,
+        Text: `${undone}, which would run again with the same image`,
+      })
     return next
   }
   const differs = !isDeepStrictEqual(next, current)
@@ -184,7 +191,10 @@ function askAboutFixedUses(draft: Draft, { Fixed }: VariableRecord, hasOtherChan
   if (changed.length === 0) return
   const why = `only a deployment can change ${formatNames(changed.map(({ Name, Place }) => `${Name} in ${Place}`))}`
   if (!hasOtherChanges) throw needsDeployment(draft, why)
-  draft.questions.push({ ID: 'partial-variables', Text: `${why}. The earlier value would stay there, and in settings such as images and labels` })
+  draft.questions.push({
+    ID: 'partial-variables',
+    Text: `${why}. The earlier value would stay there, and in settings such as images and labels`,
+  })
 }
 
 function warnOfUnused({ writer, warnings }: Draft, record: VariableRecord, services: readonly Entry[]): void {

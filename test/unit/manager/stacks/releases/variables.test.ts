@@ -65,13 +65,18 @@ async function toApply({ scene }: Team, ...confirmed: readonly string[]): Promis
   const { Settings } = JSON.parse(json) as { Settings?: PendingSettings }
   if (Settings === undefined) return { ...APPLY, confirmed }
   const specs = [...scene.view.list('service')].map(({ spec }) => serviceSpecToJson(spec!))
-  const networks = [...scene.view.list('network')].map(({ id, spec }) => ({ Id: id, Name: spec!.annotations!.name, Driver: 'overlay' }))
+  const networks = [...scene.view.list('network')].map(({ id, spec }) => ({
+    Id: id,
+    Name: spec!.annotations!.name,
+    Driver: 'overlay',
+  }))
   const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
   const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
   return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, settingsDigest: Settings.Digest } } }
 }
 
-const apply = async (team: Team, ...confirmed: readonly string[]) => team.scene.deploy(await toApply(team, ...confirmed))
+const apply = async (team: Team, ...confirmed: readonly string[]) =>
+  team.scene.deploy(await toApply(team, ...confirmed))
 const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
 const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
 const listQuestions = async ({ scene }: Team, request: ReleaseRequest) =>
@@ -275,7 +280,10 @@ test('a forgotten variable asks only if it had a value', async () => {
 test('applying keeps changes by hand, and names a variable that needs a deployment', async () => {
   const team = await Team.start()
   await team.setVariables('admin', { KEY: 'old', DEBUG: '1' })
-  await deploy(team, { services: { web: { env_file: ['web.env', { path: '${NAME:+web}.env', required: false }], hostname: 'a$DEBUG' } }, shell: { NAME: 'hush' } })
+  await deploy(team, {
+    services: { web: { env_file: ['web.env', { path: '${NAME:+web}.env', required: false }], hostname: 'a$DEBUG' } },
+    shell: { NAME: 'hush' },
+  })
   assert.doesNotMatch(findRunningContent(team.scene.view, 'shop').variablesJson!, /hush/)
   await team.scene.update('shop_web', (spec) => withContainer(spec, { env: [...containerOf(spec)!.env, 'HAND=1'] }))
   await team.scene.run(20_000)
@@ -361,9 +369,14 @@ test("a deployer's settings get neither more rights by themselves, nor those of 
   for (const web of traps) {
     const team = await Team.start()
     const { Variables } = convert(team, { services: { web } }).request
-    await team.as('mallory', (scene) => scene.deploy(toDeployment(team, { services: { web: {} } }, { Variables: Variables! })))
+    await team.as('mallory', (scene) =>
+      scene.deploy(toDeployment(team, { services: { web: {} } }, { Variables: Variables! })),
+    )
     await team.setVariables('admin', { TRAP: 'SYS_ADMIN' })
-    await assert.rejects(team.as('mallory', () => apply(team)), { code: 'not-granted' })
+    await assert.rejects(
+      team.as('mallory', () => apply(team)),
+      { code: 'not-granted' },
+    )
     assert.deepEqual(await listQuestions(team, await toApply(team)), ['trust-deployer:shop_web'])
   }
 })
