@@ -200,6 +200,8 @@ export function testMistakes({ seed, stepCount }: { readonly seed: number; reado
       await scene.renewDatabase()
       await scene.deploy()
       await scene.check()
+      // The image appends to pg_hba.conf without a sync, as the official one does. A power cut would lock all clients out.
+      await scene.run(`essaim exec shop_db.1 sync ${DATA}/pg_hba.conf`)
       const lastCheck = scene.checkCount + stepCount
       for (const episode of generateEpisodes(seed, stepCount)) {
         console.log(JSON.stringify(episode))
