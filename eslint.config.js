@@ -125,7 +125,7 @@ const TRANSLATORS = {
   'src/api/json-body.ts': 'JSON.parse',
   'src/cli/client-errors.ts': "Docker, and Go's HTTP server",
   'src/cli/migrate/transfer/images.ts': 'docker load, and the OCI runtime',
-  'src/data/backup/{restic,settings}.ts': 'restic',
+  'src/data/backup/settings.ts': 'restic',
   'src/data/backup/target/rclone.ts': 'rclone',
   'src/engine/build/buildkit/trace.ts': "the progress of a pull, in Docker's format",
   'src/engine/lifecycle/start-error.ts': 'crun and runc',

@@ -55,7 +55,7 @@ async function asReceiver(volume: string, script: string): Promise<string> {
   const program = runConfined({
     command: ['bash', '-c', `{ ${script}; } 2>&1; true`],
     mounts,
-    capabilities: WRITE_FILES,
+    rights: WRITE_FILES,
     signal,
   })
   return (await Promise.all([text(program.stdout), program.ended]))[0]
@@ -93,10 +93,10 @@ test("a program that receives a volume reaches neither the host's network nor it
 
 test('a confined program ends when the process that started it is killed', async () => {
   const volume = folder()
-  const script = `import { runConfined } from ${JSON.stringify(join(import.meta.dirname, '../../src/runtime/confined/index.ts'))}
+  const script = `import { runConfined, WRITE_FILES } from ${JSON.stringify(join(import.meta.dirname, '../../src/runtime/confined/index.ts'))}
     const mounts = [{ source: ${JSON.stringify(volume)}, target: '/volume', writable: true }]
     const command = ['flock', '/volume/lock', 'sh', '-c', 'echo locked; sleep 600']
-    runConfined({ command, mounts, capabilities: [], signal: new AbortController().signal })
+    runConfined({ command, mounts, rights: WRITE_FILES, signal: new AbortController().signal })
       .stdout.on('data', () => process.kill(process.pid, 'SIGKILL'))`
   assert.throws(() => execFileSync(process.execPath, ['--input-type=module', '--eval', script]), { signal: 'SIGKILL' })
   await eventually('the lock to be free', async () =>

@@ -2,11 +2,12 @@
  * Runs restic, confined to the folder of its job. Both the files that it saves and the repository that it reads may be
  * hostile. It has no network and no credentials: it reaches its one repository through a `Gateway`.
  */
+import { chown } from 'node:fs/promises'
 import type { Duplex, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod/mini'
-import { dataLoss, failedPrecondition, messageOf, unavailable } from '../../shared/base/errors.ts'
-import { READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
+import { dataLoss, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
 import type { Workspace } from './workspace.ts'
 
 export interface RepositoryAccess {
@@ -15,7 +16,7 @@ export interface RepositoryAccess {
   connect(): Promise<Duplex>
 }
 
-interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'capabilities'>> {
+interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'rights'>> {
   readonly args: readonly string[]
   /** If it fails, restic is killed before it sees the end. */
   readonly input?: AsyncIterable<Buffer>
@@ -54,7 +55,7 @@ export class Restic {
   saveFolder(folder: string, tag: string): Promise<number> {
     // `--force` reads every file. Otherwise restic would skip those whose size and times are the same as last time.
     const mounts = [{ source: folder, target: '/volume' }]
-    return this.#save(tag, { args: ['--force', '/volume'], mounts, capabilities: READ_FILES })
+    return this.#save(tag, { args: ['--force', '/volume'], mounts, rights: READ_FILES })
   }
 
   /** Returns the size of the stream in bytes. */
@@ -72,7 +73,7 @@ export class Restic {
     await this.#run({
       args: ['restore', '--no-lock', '--target', '/restored', snapshotId],
       mounts: [{ source: folder, target: '/restored/volume', writable: true }],
-      capabilities: WRITE_FILES,
+      rights: WRITE_FILES,
     })
   }
 
@@ -113,15 +114,17 @@ export class Restic {
     return Number(await this.#run({ args: ['list', '--no-lock', 'blobs'] }, filter)) !== 0
   }
 
-  async #run({ args, mounts = [], capabilities = [], input, read }: Run, prefix: string[] = []): Promise<string> {
+  async #run({ args, mounts = [], rights = asUser('backup'), input, read }: Run, prefix: string[] = []): Promise<string> {
     await using scratch = await this.#workspace.createFolder()
-    const connection = await this.#repository.connect()
+    if (rights.kind === 'user') await chown(scratch.path, rights.id, rights.id)
+    using opened = new DisposableStack()
+    const connection = opened.adopt(await this.#repository.connect(), (each) => each.destroy())
     const stop = new AbortController()
     const restic = runConfined({
       command: [...prefix, 'restic', '--repo', 'rclone:', '--option', `"rclone.program=${BRIDGE}"`, ...args],
       mounts: [{ source: scratch.path, target: '/tmp', writable: true }, ...mounts],
       env: { RESTIC_PASSWORD: this.#repository.password, RESTIC_CACHE_DIR: '/tmp/cache' },
-      capabilities,
+      rights,
       socket: true,
       signal: AbortSignal.any([this.#signal, stop.signal]),
     })
@@ -140,7 +143,7 @@ export class Restic {
     if (input) pipeline(stoppingOnError(input, stop), restic.stdin).catch(() => undefined)
     else restic.stdin.end()
     try {
-      await restic.ended.catch(rethrowClearly)
+      await restic.ended
     } finally {
       connection.off('close', onClose).destroy()
       await reading
@@ -157,9 +160,4 @@ async function* stoppingOnError(input: AsyncIterable<Buffer>, stop: AbortControl
     stop.abort(error)
     throw error
   }
-}
-
-function rethrowClearly(error: unknown): never {
-  if (!/execvp restic|restic: command not found/.test(messageOf(error))) throw error
-  throw failedPrecondition('program-missing', 'restic is not installed on this node: install the package restic')
 }

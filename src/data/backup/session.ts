@@ -32,8 +32,7 @@ export class TargetSession implements AsyncDisposable {
 
   static async open(options: SessionOptions): Promise<TargetSession> {
     await using cleanup = new AsyncDisposableStack()
-    const folder = cleanup.use(await options.workspace.createFolder())
-    const target = cleanup.use(await openTarget(options.target, folder.path))
+    const target = cleanup.use(await openTarget(options.target))
     return new TargetSession(target, options, cleanup.move())
   }
 

@@ -10,7 +10,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { syncFolder } from '../../shared/base/durable-file.ts'
 import { internalError, invalidArgument } from '../../shared/base/errors.ts'
-import { runConfined, WRITE_FILES } from '../../runtime/confined/index.ts'
+import { runConfined, withSysAdmin, WRITE_FILES } from '../../runtime/confined/index.ts'
 import {
   createSubvolume,
   deleteSubvolume,
@@ -132,7 +132,7 @@ export class SnapshotStore {
       command: ['btrfs', '--quiet', 'receive', '-e', '-m', '/snapshots', '/snapshots'],
       mounts: [{ source: this.#pool.path('snapshots', volumeId), target: '/snapshots', writable: true }],
       // It searches the file system's tree for the parent.
-      capabilities: [...WRITE_FILES, 'CAP_SYS_ADMIN'],
+      rights: withSysAdmin(WRITE_FILES),
       signal,
     })
     receiver.stdout.resume()

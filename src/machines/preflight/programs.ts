@@ -43,7 +43,7 @@ export const PROGRAMS: readonly Check[] = [
   program('tini-static', 'containers with --init', 'tini', limited),
   program('nft', 'checking the kernel and inspecting the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
-  program('prlimit', 'limiting the memory of tar', 'util-linux'),
+  program('prlimit', 'limiting the programs in the sandbox', 'util-linux'),
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('rsync', 'moving volumes to other nodes', 'rsync', limited),
   program('bwrap', 'confining the programs that unpack layers and copy volumes', 'bubblewrap'),

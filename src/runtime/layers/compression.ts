@@ -1,13 +1,13 @@
 /**
  * Detects the compression of a stream by its first bytes and decompresses it. Uses Node's zlib for gzip and zstd, and
- * Debian's tools for bzip2 and xz. Compresses with gzip.
+ * Debian's tools, in a sandbox, for bzip2 and xz. Compresses with gzip.
  */
-import { spawn } from 'node:child_process'
 import { Readable, Transform, pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { constants, crc32, createGunzip, createZstdDecompress, deflateRaw } from 'node:zlib'
 import pLimit from 'p-limit'
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { asUser, runConfined } from '../confined/index.ts'
 
 export type Compression = 'none' | 'gzip' | 'zstd' | 'bzip2' | 'xz'
 
@@ -23,6 +23,7 @@ const CHUNK_BYTES = 1 << 20
 
 /** An archive can ask xz for 4 GiB. `xz -9` needs 65 MiB. zstd has a limit of 128 MiB by default. */
 const XZ_MEMORY = '--memlimit-decompress=256MiB'
+const MAX_TOOL_MEMORY_BYTES = 1 << 30
 
 /** Maximum number of bytes that `detectCompression` needs. */
 export const LONGEST_MAGIC = 6
@@ -50,7 +51,7 @@ const EXPANSION_LIMIT: ExpansionLimit = { bytes: 8 * 2 ** 30, ratio: 100 }
  * stream.
  *
  * The returned stream fails with invalid-argument `bad-archive` when the source is damaged or exceeds the limit.
- * @throws the error of the source
+ * @throws the error of the source; failed-precondition `program-missing`
  */
 export async function decompress(
   source: Readable,
@@ -120,22 +121,23 @@ function through(
 }
 
 function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLimit): Readable {
-  const child = spawn(tool, tool === 'xz' ? ['-dc', XZ_MEMORY] : ['-dc'], { stdio: ['pipe', 'pipe', 'pipe'] })
-  const { compressed, uncompressed: result } = limitExpansion(limit)
-  let errorText = ''
-  child.stderr.on('data', (chunk: Buffer) => {
-    errorText = (errorText + chunk.toString()).slice(0, 500)
+  const closed = new AbortController()
+  const child = runConfined({
+    command: [tool, '-dc', ...(tool === 'xz' ? [XZ_MEMORY, '--threads=1'] : [])],
+    rights: asUser('parser'),
+    maxMemoryBytes: MAX_TOOL_MEMORY_BYTES,
+    signal: closed.signal,
   })
+  const { compressed, uncompressed: result } = limitExpansion(limit)
   // The tool's exit status reports its failure. A broken pipe to it is only a consequence.
   pipeline(source, compressed, child.stdin, () => undefined)
   source.once('error', (error) => result.destroy(error))
   child.stdout.pipe(result, { end: false })
-  child.once('error', (error) => result.destroy(error))
-  child.once('close', (code) => {
-    if (code === 0) result.end()
-    else result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${errorText.trim()}`))
-  })
-  result.once('close', () => child.kill('SIGKILL'))
+  child.ended.then(
+    () => result.end(),
+    (error: unknown) => result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${messageOf(error)}`)),
+  )
+  result.once('close', () => closed.abort())
   return result
 }
 

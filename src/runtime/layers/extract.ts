@@ -11,11 +11,12 @@ import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
-import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { drained } from '../../shared/base/streams.ts'
-import { sandboxCommand, WRITE_FILES } from '../confined/index.ts'
+import { ownFolder, prepareSandbox, type Sandbox } from '../confined/index.ts'
 import { decompress } from './compression.ts'
+import { DeferredDevices } from './devices.ts'
 import { openSocketPair } from './linux/syscalls.ts'
 import type { TarHeader } from './tar/parser.ts'
 import { TarRewriter } from './tar/rewriter.ts'
@@ -35,7 +36,13 @@ export interface ExtractRequest {
   readonly signal?: AbortSignal | undefined
 }
 
-type TarProcess = ChildProcessByStdio<null, null, Readable>
+type TarProcess = ChildProcessByStdio<null, Readable, Readable>
+
+interface RunningTar {
+  readonly tar: TarProcess
+  /** Its standard input, which is destroyed when the process has ended. */
+  readonly input: Writable
+}
 
 /**
  * tar's messages for a full disk or quota. tar would otherwise continue with the next file until the end of the
@@ -54,7 +61,7 @@ const QUEUED_BYTES = 2 << 20
  * million of them.
  */
 const MAX_MEMORY_BYTES = 256 << 20
-/** prlimit's exit codes for a program that it cannot run. */
+/** The launcher's exit codes for a program that it cannot run. */
 const NOT_STARTED = [126, 127]
 /** The folder's path in the sandbox. */
 const TARGET = '/essaim-target'
@@ -73,10 +80,24 @@ const MAX_ERROR_LENGTH = 2_000
  * reason; errors of `tap` and `onEntry`
  */
 export async function extract(request: ExtractRequest): Promise<void> {
+  // The archive may fail while the folder is prepared. `decompress` then finds the error in the stream.
+  request.archive.on('error', () => undefined)
+  const devices = new DeferredDevices()
+  await runTar(request, new TarRewriter(request.onEntry, (member) => devices.defer(member)))
+  await devices.create(request.folder, request.signal).catch((cause: unknown) => {
+    request.signal?.throwIfAborted()
+    throw systemErrorCode(cause) === 'ENOSPC'
+      ? resourceExhausted('no-space', `${request.errorPrefix}no space left on device`, { cause })
+      : invalidArgument('bad-archive', `${request.errorPrefix}cannot create a device: ${messageOf(cause)}`, { cause })
+  })
+}
+
+async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<void> {
+  using folder = await ownFolder(request.folder, TARGET)
   const { stream } = await decompress(request.archive)
-  const { tar, input } = startTar(request)
+  const command = ['tar', ...TAR_OPTIONS, ...RECORDS, ...request.options]
+  const { tar, input } = startTar({ ...folder, command, maxMemoryBytes: MAX_MEMORY_BYTES })
   const outcome = tarOutcome(tar, request.errorPrefix)
-  const rewriter = new TarRewriter(request.onEntry)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       request.signal?.throwIfAborted()
@@ -102,19 +123,15 @@ export async function extract(request: ExtractRequest): Promise<void> {
   }
 }
 
-/** @returns the process, and its standard input, which is destroyed when the process has ended */
-function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProcess; readonly input: Writable } {
+function startTar(sandbox: Sandbox): RunningTar {
   const { reader, writer } = openSocketPair(QUEUED_BYTES)
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
   try {
-    const mounts = [{ source: folder, target: TARGET, writable: true }]
-    const sandbox = sandboxCommand({ mounts, capabilities: WRITE_FILES })
-    const command = ['tar', ...TAR_OPTIONS, ...RECORDS, ...options]
-    const tar = spawn('prlimit', [`--data=${MAX_MEMORY_BYTES}`, ...sandbox, ...command], {
+    using launch = prepareSandbox(sandbox)
+    const tar = spawn(launch.program, launch.args, {
       detached: true,
-      stdio: [reader, 'ignore', 'pipe'],
-      // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.
-      env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
+      stdio: [reader, 'pipe', 'pipe', 'ignore', ...launch.descriptors],
+      env: launch.env,
     }) as TarProcess
     const close = (): void => void input.destroy()
     return { tar: tar.once('exit', close).once('error', close), input }
@@ -147,7 +164,7 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
-      else if (NOT_STARTED.includes(code ?? 0) || errorText.startsWith('bwrap: ')) reject(tarMissing(errorText.trim()))
+      else if (NOT_STARTED.includes(code ?? 0) || /^(bwrap|nsenter|setpriv): /.test(errorText)) reject(tarMissing(errorText.trim()))
       else {
         const problem = errorText.split('\n').find((line) => line !== '') ?? ''
         reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))

@@ -29,6 +29,7 @@ export {
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
   setAttribute,
+  setTimes,
   startWriteback,
 } from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'

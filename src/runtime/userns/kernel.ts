@@ -49,6 +49,9 @@ const OPEN_TREE_CLONE = 1
 const OPEN_TREE_CLOEXEC = 0o2000000
 const AT_EMPTY_PATH = 0x1000
 const MOVE_MOUNT_F_EMPTY_PATH = 4
+const AT_RECURSIVE = 0x8000
+const MOUNT_ATTR_RDONLY = 1n
+const MOUNT_ATTR_NOSUID_NODEV_NOEXEC = 0xen
 const MOUNT_ATTR_IDMAP = 0x100000n
 const MS_PRIVATE = 1n << 18n
 /** Size of struct mount_attr: attr_set, attr_clr, propagation, userns_fd. */
@@ -62,20 +65,44 @@ const ATTRIBUTES_BYTES = 32
  * @throws the system's error
  */
 export function mountWithOwners(source: string, target: string, namespaceFd: number): void {
-  const checked = (what: string, result: number): number => {
-    if (result < 0) throw systemError(what, source)
-    return result
-  }
-  const tree = checked('open_tree', libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC))
+  const tree = cloneMount(source, { namespaceFd })
   try {
-    const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
-    attributes.writeBigUInt64LE(MOUNT_ATTR_IDMAP, 0)
-    // Private: otherwise later mounts below `source` would also appear at `target`.
-    attributes.writeBigUInt64LE(MS_PRIVATE, 16)
-    attributes.writeBigUInt64LE(BigInt(namespaceFd), 24)
-    checked('mount_setattr', libc.mountSetattr(tree, '', AT_EMPTY_PATH, attributes, ATTRIBUTES_BYTES))
-    checked('move_mount', libc.moveMount(tree, '', AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH))
+    if (libc.moveMount(tree, '', AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH) < 0) throw systemError('move_mount', source)
   } finally {
     closeSync(tree)
   }
+}
+
+export interface CloneOptions {
+  /** Descriptor of a user namespace whose id mapping applies. */
+  readonly namespaceFd?: number
+  /** Includes the mounts below the source. */
+  readonly isRecursive?: boolean
+  readonly isReadOnly?: boolean
+  /** Devices cannot be opened, and programs cannot be run. */
+  readonly isInert?: boolean
+}
+
+/**
+ * Creates a mount of `source` that is not attached anywhere.
+ *
+ * @returns a descriptor that the caller closes
+ * @throws the system's error
+ */
+export function cloneMount(source: string, { namespaceFd, isRecursive, isReadOnly, isInert }: CloneOptions): number {
+  const depth = isRecursive === true ? AT_RECURSIVE : 0
+  const tree = libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | depth)
+  if (tree < 0) throw systemError('open_tree', source)
+  let flags = namespaceFd === undefined ? 0n : MOUNT_ATTR_IDMAP
+  if (isReadOnly === true) flags |= MOUNT_ATTR_RDONLY
+  if (isInert === true) flags |= MOUNT_ATTR_NOSUID_NODEV_NOEXEC
+  const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
+  attributes.writeBigUInt64LE(flags, 0)
+  // Private: otherwise later mounts below `source` would also appear in the clone.
+  attributes.writeBigUInt64LE(MS_PRIVATE, 16)
+  attributes.writeBigUInt64LE(BigInt(namespaceFd ?? 0), 24)
+  if (libc.mountSetattr(tree, '', AT_EMPTY_PATH | depth, attributes, ATTRIBUTES_BYTES) === 0) return tree
+  const error = systemError('mount_setattr', source)
+  closeSync(tree)
+  throw error
 }

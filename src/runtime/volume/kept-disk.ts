@@ -117,7 +117,7 @@ export class KeptDisk {
     const program = runConfined({
       command: ['cp', '--archive', '--link', '--no-dereference', '--no-target-directory', ...paths],
       mounts: [{ source: root, target: '/volumes', writable: true }],
-      capabilities: WRITE_FILES,
+      rights: WRITE_FILES,
       signal,
     })
     program.stdout.resume()

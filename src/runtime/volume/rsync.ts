@@ -7,7 +7,7 @@ import { readdir, statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { READ_FILES, runConfined, WRITE_FILES } from '../confined/index.ts'
+import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FileRights } from '../confined/index.ts'
 import { changedFiles, markOutdated, markPass, type PassMark } from './changed-files.ts'
 
 const OPTIONS = [
@@ -50,10 +50,8 @@ export interface PassOptions {
   readonly signal: AbortSignal
 }
 
-const withPrivilege = (
-  capabilities: readonly string[],
-  { privileged }: Omit<PassOptions, 'live'>,
-): readonly string[] => (privileged === true ? [...capabilities, 'CAP_SYS_ADMIN'] : capabilities)
+const withPrivilege = (rights: FileRights, { privileged }: Omit<PassOptions, 'live'>): FileRights =>
+  privileged === true ? withSysAdmin(rights) : rights
 
 /**
  * Makes `target` equal to `source`, and returns the mark for the next pass. The last pass must not be `live`.
@@ -74,7 +72,7 @@ export async function copyFolder(
       { source, target: '/source' },
       { source: target, target: '/volume', writable: true },
     ],
-    capabilities: withPrivilege(WRITE_FILES, options),
+    rights: withPrivilege(WRITE_FILES, options),
     tolerated: options.live ? CHANGED_WHILE_READ : [],
     signal: options.signal,
   })
@@ -93,7 +91,7 @@ async function maybeShareBlocks(source: string, target: string, options: PassOpt
       { source, target: '/source' },
       { source: target, target: '/volume', writable: true },
     ],
-    capabilities: withPrivilege(WRITE_FILES, options),
+    rights: withPrivilege(WRITE_FILES, options),
     tolerated: [1],
     signal: options.signal,
   })
@@ -109,7 +107,7 @@ export async function hasSameFiles(left: string, right: string, signal: AbortSig
       { source: left, target: '/left' },
       { source: right, target: '/right' },
     ],
-    capabilities: READ_FILES,
+    rights: READ_FILES,
     signal,
   })
   let isSame = true
@@ -136,7 +134,7 @@ export async function receiveFolder(
       '/volume/',
     ],
     mounts: [{ source: folder, target: '/volume', writable: true }],
-    capabilities: withPrivilege(WRITE_FILES, options),
+    rights: withPrivilege(WRITE_FILES, options),
     tolerated: options.live ? CHANGED_WHILE_READ : [],
     socket: true,
     signal: options.signal,
@@ -169,7 +167,7 @@ export async function sendFolder(
   const rsync = runConfined({
     command: ['rsync', '--server', '--sender', flags, '--numeric-ids', ...CONNECTION_OPTIONS, '.', '/volume/'],
     mounts: [{ source: folder, target: '/volume' }],
-    capabilities: withPrivilege(READ_FILES, options),
+    rights: withPrivilege(READ_FILES, options),
     tolerated: CHANGED_WHILE_READ,
     signal: options.signal,
   })

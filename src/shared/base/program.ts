@@ -31,6 +31,8 @@ export interface RunProgramOptions extends CommonOptions {
   readonly signal?: AbortSignal | undefined
   /** Without pipes, the call does not wait for processes that the program leaves in the background. */
   readonly discardOutput?: boolean
+  /** The program's descriptors from 3 on. */
+  readonly descriptors?: readonly (number | 'ignore')[]
 }
 
 export interface SyncProgramOptions extends CommonOptions {
@@ -57,12 +59,12 @@ export async function runProgram(
   args: readonly string[],
   options: RunProgramOptions,
 ): Promise<ProgramResult> {
-  const { timeoutMs, signal, env, input, discardOutput = false } = options
+  const { timeoutMs, signal, env, input, discardOutput = false, descriptors = [] } = options
   signal?.throwIfAborted()
   const output = discardOutput ? 'ignore' : 'pipe'
   // On Windows, where only the client runs, this would open a window.
   const detached = process.platform !== 'win32'
-  const child = spawn(program, args, { env, detached, stdio: [input ? 'pipe' : 'ignore', output, output] })
+  const child = spawn(program, args, { env, detached, stdio: [input ? 'pipe' : 'ignore', output, output, ...descriptors] })
   const tooLong = new AbortController()
   const chunks: Buffer[] = []
   let bytes = 0

@@ -1,26 +1,19 @@
 /** Turns the newest commit of a branch into a release. */
 import { mkdirSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { deserialize } from 'node:v8'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
-import { EssaimError, hasCode, invalidArgument } from '../../shared/base/errors.ts'
-import { runProgram } from '../../shared/base/program.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { tree, parseText } from '../../shared/compose/values.ts'
-import { LocalTrees, type LocalObjects } from '../file-trees/local.ts'
 import { sendTree } from '../file-trees/transfer.ts'
 import { canonical } from '../../shared/syntax/image-reference.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 import type { GitComponents } from './contract.ts'
-import type { ProjectOrder, ProjectResult } from './project/contract.ts'
+import { readProject, readTrees } from './reader.ts'
 import { checkOut, type RepositoryCall, type Checkout } from './repository.ts'
 
-/** Reading a project of the largest size takes about half a minute. */
-const PROJECT_TIMEOUT_MS = 120_000
-const PROJECT_HEAP_MB = 512
 /** They are stored for each branch. */
 const MAX_ERROR_LENGTH = 1_500
 const MAX_WARNING_LENGTH = 300
@@ -75,7 +68,7 @@ export async function deployBranch(
     )
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
-    const local = new LocalTrees(deserialize(await readFile(objectsFile)) as LocalObjects)
+    const local = await readTrees(order)
     const upload = { stack: branch.stack, author: releases.author, signal }
     for (const each of project.trees) await sendTree(local, (pack) => parts.upload({ ...upload, tree: each }, pack))
     const request = {
@@ -135,20 +128,6 @@ export function toText(text: string, length: number, secrets: readonly string[])
   return toSafeText(text.slice(0, length * 10), secrets)
     .slice(0, length)
     .toWellFormed()
-}
-
-/** Files can make a parser take any time and memory, so that happens in another process. */
-async function readProject({ program }: GitComponents, order: ProjectOrder, signal: AbortSignal) {
-  const args = [`--max-old-space-size=${PROJECT_HEAP_MB}`, program]
-  const options = { input: JSON.stringify(order), env: {}, timeoutMs: PROJECT_TIMEOUT_MS, signal }
-  const { stdout } = await runProgram(process.execPath, args, options).catch((error: unknown) => {
-    if (!hasCode(error, 'program-failed')) throw error
-    const message = `reading the project took more than ${PROJECT_HEAP_MB} MB or ${PROJECT_TIMEOUT_MS / 1_000} s`
-    throw invalidArgument('compose-file', message, { cause: error })
-  })
-  const result = JSON.parse(stdout) as ProjectResult
-  if ('error' in result) throw invalidArgument('compose-file', result.error)
-  return result
 }
 
 function toOptions({ id, previews }: GitSource, { stack, confirmed }: GitBranch, specs: StackSpecs) {

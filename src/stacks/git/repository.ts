@@ -1,12 +1,12 @@
 /** Lists the branches of a repository, and checks commits out. Nothing is kept between two calls. */
-import { chownSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { GitListing } from '../../../proto/gen/git.ts'
 import type { GitSource } from '../../../proto/gen/objects.ts'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { EssaimError, hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
 import { Glob } from '../../shared/base/glob.ts'
-import { NOBODY, TUNNEL, withGit, type Git, type GitSandbox } from '../../engine/build/git-sandbox.ts'
+import { giveToGit, TUNNEL, withGit, type Git, type GitSandbox } from '../../engine/build/git-sandbox.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import { readTextInRoot } from '../../runtime/tree/index.ts'
 import { isBranchName, parseGitAddress, isTag, TAG_PREFIX } from '../../shared/syntax/git-address.ts'
@@ -84,7 +84,7 @@ function toEnvironment(source: GitSource): Readonly<Record<string, string>> {
 /** Only before git has run in the folder, because it could leave links there. */
 function writeForGit(path: string, text: string): void {
   writeFileSync(path, text)
-  chownSync(path, NOBODY, NOBODY)
+  giveToGit(path)
 }
 
 function withRepository<T>(
@@ -192,7 +192,7 @@ export function checkOut(call: RepositoryCall, branch: string, roomBytes: () => 
   return withRepository(call, { timeoutMs: FETCH_TIMEOUT_MS, maxFileBytes, env }, async (git) => {
     for (const name of [WORK_TREE, 'git', 'git/info']) {
       mkdirSync(join(folder, name))
-      chownSync(join(folder, name), NOBODY, NOBODY)
+      giveToGit(join(folder, name))
     }
     writeForGit(join(folder, 'git/info/attributes'), ATTRIBUTES)
     await git('init', '--quiet')

@@ -25,11 +25,10 @@ export const REST_V2 = 'application/vnd.x.restic.rest.v2'
 const LISTING_BYTES = 64 << 20
 const LISTING = z.nullable(z.array(z.object({ name: z.string(), size: z.number() })))
 
-/** @param folder an empty folder for temporary files, which never contain secrets */
-export async function openTarget(settings: BackupTarget, folder: string): Promise<Target> {
+export async function openTarget(settings: BackupTarget): Promise<Target> {
   const address = parseTargetAddress(settings.url)
   const server =
-    address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings, folder)
+    address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings)
   return new RestTarget(server, settings.url, address.kind === 'rest')
 }
 

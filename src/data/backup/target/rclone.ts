@@ -1,37 +1,48 @@
 /**
  * Runs `rclone serve restic` for S3, SFTP and folders. It speaks HTTP/2 on its standard input and output, so it opens
  * no port and ends with essaimd. A folder on a file server that hangs blocks only rclone.
+ *
+ * Its sandbox has either the network or the target's folder.
  */
-import { spawn } from 'node:child_process'
-import { writeFile } from 'node:fs/promises'
 import { connect, constants, type ClientHttp2Session } from 'node:http2'
-import { dirname, join } from 'node:path'
+import { dirname } from 'node:path'
 import { Duplex } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../../shared/base/errors.ts'
-import { runProgram } from '../../../shared/base/program.ts'
+import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
+import { asUser, READ_FILES, runConfined, runConfinedToEnd, type Sandbox } from '../../../runtime/confined/index.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
 
-type Environment = Readonly<Record<string, string>>
+type Confinement = Omit<Sandbox, 'command'>
+
+const OFFLINE: Confinement = { rights: asUser('backup'), env: { HOME: '/nonexistent', RCLONE_CONFIG: '' } }
+const ONLINE: Confinement = { ...OFFLINE, network: true }
+/** In the sandbox, the path of the target's folder starts with this. */
+const HOST = '/essaim-host'
+const CA_FILE = '/run/ca.pem'
+const HOST_KEYS_FILE = '/run/known_hosts'
+/** Prints the nearest folder that exists. rclone creates the rest with the first file. */
+const FIND_EXISTING = 'until [ -d "$1" ]; do set -- "$(dirname "$1")"; done; echo "$1"'
 
 /** rclone logs an error on another pipe than its answer, so the text may arrive a moment later. */
 const LOG_DELAY_MS = 200
 const LOG_BYTES = 4_096
 /** Variables of essaimd that rclone gets too. */
-const INHERITED = /^(PATH|SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
+const INHERITED = /^(SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
 
-export async function startRclone(address: TargetAddress, target: BackupTarget, folder: string): Promise<RestServer> {
-  await run('rclone', ['version'])
-  const env = await createEnvironment(address, target, folder)
-  const root = address.kind === 'folder' ? address.path : `:${address.kind}:${address.path}`
-  const child = spawn('rclone', ['serve', 'restic', '--stdio', '--cache-objects=false', root], { env })
+export async function startRclone(address: TargetAddress, target: BackupTarget): Promise<RestServer> {
+  await run(OFFLINE, ['rclone', 'version'])
+  const sandbox = await createConfinement(address, target)
+  const root = address.kind === 'folder' ? HOST + address.path : `:${address.kind}:${address.path}`
+  const stop = new AbortController()
+  const command = ['rclone', 'serve', 'restic', '--stdio', '--cache-objects=false', root]
+  const child = runConfined({ ...sandbox, command, signal: stop.signal })
   let log = ''
-  child.stderr.on('data', (chunk: Buffer) => (log = (log + chunk.toString()).slice(-LOG_BYTES)))
-  const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin })
-  child.on('error', (error) => pipes.destroy(error))
+  child.stderr.on('data', (text: string) => (log = (log + text).slice(-LOG_BYTES)))
+  const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin }).on('error', () => undefined)
   const session = connect('http://rclone', { createConnection: () => pipes })
   // Each request gets the error too.
   session.on('error', () => undefined)
@@ -42,18 +53,18 @@ export async function startRclone(address: TargetAddress, target: BackupTarget, 
       await delay(LOG_DELAY_MS)
       // For a listing, the server logs only Go's pointers. The command prints the reason.
       if (!lastMessage(log).includes('list failed')) return lastMessage(log)
-      return run('rclone', ['lsf', root], env).then(() => lastMessage(log), messageOf)
+      return run(sandbox, ['rclone', 'lsf', root]).then(() => lastMessage(log), messageOf)
     },
     ...(address.kind === 'sftp' && {
-      rename: (from, to) => run('rclone', ['moveto', inRoot(from), inRoot(to)], env).then(() => undefined),
+      rename: (from, to) => run(sandbox, ['rclone', 'moveto', inRoot(from), inRoot(to)]).then(() => undefined),
     }),
     ...(address.kind === 'folder' && {
-      rename: (from, to) => run('mv', ['-T', inRoot(from), inRoot(to)]).then(() => undefined),
-      sync: (path) => run('sync', withParents(path).map(inRoot)).then(() => undefined),
+      rename: (from, to) => run(sandbox, ['mv', '-T', inRoot(from), inRoot(to)]).then(() => undefined),
+      sync: (path) => run(sandbox, ['sync', ...withParents(path).map(inRoot)]).then(() => undefined),
     }),
     async [Symbol.asyncDispose]() {
       session.destroy()
-      child.kill('SIGKILL')
+      stop.abort()
     },
   }
 }
@@ -80,14 +91,20 @@ function send(session: ClientHttp2Session, { method, path, headers, body }: Rest
   })
 }
 
+async function createConfinement(address: TargetAddress, target: BackupTarget): Promise<Confinement> {
+  const env = await createEnvironment(address, target)
+  const files = { [CA_FILE]: target.caPem, [HOST_KEYS_FILE]: `${target.hostKeys}\n` }
+  if (address.kind !== 'folder') return { ...ONLINE, env, files }
+  const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
+  const source = await toOutput('rclone', search)
+  // The files of a folder belong to root, and a file server knows no other user of ours.
+  return { rights: READ_FILES, env, files, mounts: [{ source, target: HOST + source, writable: true }] }
+}
+
 /** Secrets are in the environment, because every user can read the arguments of a process. */
-async function createEnvironment(address: TargetAddress, target: BackupTarget, folder: string): Promise<Environment> {
-  const file = async (name: string, content: string): Promise<string> => {
-    await writeFile(join(folder, name), content)
-    return join(folder, name)
-  }
-  const options: Record<string, string> = { config: '', low_level_retries: '2', retries: '1', contimeout: '15s' }
-  if (target.caPem !== '') options['ca_cert'] = await file('ca.pem', target.caPem)
+async function createEnvironment(address: TargetAddress, target: BackupTarget): Promise<NodeJS.ProcessEnv> {
+  const options: Record<string, string> = { low_level_retries: '2', retries: '1', contimeout: '15s' }
+  if (target.caPem !== '') options['ca_cert'] = CA_FILE
   if (address.kind === 's3') {
     Object.assign(options, {
       s3_provider: 'Other',
@@ -101,17 +118,17 @@ async function createEnvironment(address: TargetAddress, target: BackupTarget, f
       sftp_host: address.host,
       sftp_port: address.port,
       sftp_user: address.user,
-      sftp_pass: target.password && (await run('rclone', ['obscure', '-'], undefined, target.password)),
+      sftp_pass: target.password && (await run(OFFLINE, ['rclone', 'obscure', '-'], target.password)),
       sftp_key_pem: target.sshKey.replace(/\r?\n/g, '\\n'),
-      sftp_known_hosts_file: await file('known_hosts', `${target.hostKeys}\n`),
+      sftp_known_hosts_file: HOST_KEYS_FILE,
       sftp_shell_type: 'none',
       sftp_disable_hashcheck: 'true',
       sftp_set_modtime: 'false',
     })
   }
   const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name))
-  const own = Object.entries(options).map(([name, value]) => [`RCLONE_${name.toUpperCase()}`, value])
-  return Object.fromEntries([...inherited, ['HOME', folder], ...own]) as Environment
+  const own = Object.entries(options).map(([name, value]) => [`RCLONE_${name.toUpperCase()}`, value] as const)
+  return { ...OFFLINE.env, ...Object.fromEntries([...inherited, ...own]) }
 }
 
 /**
@@ -119,7 +136,7 @@ async function createEnvironment(address: TargetAddress, target: BackupTarget, f
  * @throws unavailable `backup-target`
  */
 export async function scanHostKeys({ host, port }: { readonly host: string; readonly port: string }): Promise<string> {
-  const keys = await run('ssh-keyscan', ['-T', '15', '-p', port, host]).catch((error: unknown) => {
+  const keys = await run(ONLINE, ['ssh-keyscan', '-T', '15', '-p', port, host]).catch((error: unknown) => {
     if (systemErrorCode(error) === 'program-missing') throw error
     return ''
   })
@@ -130,6 +147,7 @@ export async function scanHostKeys({ host, port }: { readonly host: string; read
 function lastMessage(log: string): string {
   const line = log.split(/^(?=\d{4}\/)/m).at(-1) ?? ''
   return line
+    .replaceAll(HOST, '')
     .replace(/^[\d/]+ [\d:]+ (ERROR : )?/, '')
     .replace(/^Failed to lsf with \d+ errors: last error was: (error in ListJSON: )?/, '')
     .replace(/RequestError: send request failed\s+caused by: \w+ "[^"]*": /, '')
@@ -137,9 +155,13 @@ function lastMessage(log: string): string {
     .trim()
 }
 
-async function run(program: string, args: readonly string[], env?: Environment, input = ''): Promise<string> {
-  const options = { env, input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true }
-  const { exitCode, stdout, stderr } = await runProgram(program, args, options).catch((error: unknown) => {
+function run(sandbox: Confinement, command: readonly string[], input = ''): Promise<string> {
+  const options = { input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true }
+  return toOutput(command[0] ?? '', runConfinedToEnd({ ...sandbox, command }, options))
+}
+
+async function toOutput(program: string, running: Promise<ProgramResult>): Promise<string> {
+  const { exitCode, stdout, stderr } = await running.catch((error: unknown) => {
     throw hasCode(error, 'program-missing')
       ? failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
       : unavailable('backup-target', `${program} failed: it does not answer`)

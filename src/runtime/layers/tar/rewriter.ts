@@ -15,13 +15,18 @@ const OTHER_TYPES: Readonly<Record<string, TarMember['type']>> = { 3: 'character
 export class TarRewriter {
   readonly #parser = new TarParser(undefined, 'latin1')
   readonly #onEntry: ((header: TarHeader) => void) | undefined
+  readonly #change: (member: TarMember) => TarMember
   /** The entry whose content is being read. */
   #member: TarMember | undefined
   /** Present until the map of a sparse file is known. */
   #sparse: SparseStart | undefined
 
-  /** @param onEntry called for each entry, with names as byte strings */
-  constructor(onEntry?: (header: TarHeader) => void) {
+  /**
+   * @param onEntry called for each entry, with names as byte strings
+   * @param change returns the entry that is written instead, with the same content
+   */
+  constructor(onEntry?: (header: TarHeader) => void, change = (member: TarMember) => member) {
+    this.#change = change
     this.#onEntry = onEntry
   }
 
@@ -50,7 +55,7 @@ export class TarRewriter {
     const type = header.type === 'other' ? OTHER_TYPES[typeFlag] : header.type
     if (type === undefined)
       throw badArchive(`${JSON.stringify(toText(header.path))} has the unknown type ${JSON.stringify(typeFlag)}`)
-    this.#member = {
+    this.#member = this.#change({
       path: innerPath(header.path),
       type,
       size: type === 'file' ? header.size : 0,
@@ -61,7 +66,7 @@ export class TarRewriter {
       device,
       // tar would read a name only up to a zero byte.
       attributes: [...attributes].filter(([name]) => KEPT_ATTRIBUTE.test(name) && !name.includes('\0')),
-    }
+    })
     this.#sparse = type === 'file' && sparse !== undefined ? new SparseStart(this.#member, sparse) : undefined
     return this.#sparse === undefined ? [tarHeader(this.#member)] : []
   }

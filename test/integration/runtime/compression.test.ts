@@ -5,7 +5,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { crc32, gzipSync, zstdCompressSync } from 'node:zlib'
-import { decompress, gzip } from '../../../../src/runtime/layers/compression.ts'
+import { decompress, gzip } from '../../../src/runtime/layers/compression.ts'
 
 const zeros = Buffer.alloc(16 << 20)
 const bombs: Readonly<Record<string, Buffer>> = {

@@ -1,0 +1,56 @@
+/** Describes a sandbox. */
+import { OWN_USERS } from '../../shared/base/own-users.ts'
+
+/** The host's user 0 with only these capabilities. It is for files that no user namespace can handle without loss. */
+export interface FileRights {
+  readonly kind: 'files'
+  readonly capabilities: readonly string[]
+}
+
+export type Rights =
+  /** A user without capabilities. Its sandbox has /proc and a minimal /dev. */
+  | { readonly kind: 'user'; readonly id: number }
+  /** Root in a user namespace, which owns the files of one folder and no others. See `ownFolder`. */
+  | { readonly kind: 'mapped-root'; readonly namespaceFd: number; readonly folderFd: number; readonly target: string }
+  | FileRights
+
+export const asUser = (name: keyof typeof OWN_USERS): Rights => ({ kind: 'user', id: OWN_USERS[name] })
+
+/** Lets a program read every file. CAP_DAC_READ_SEARCH is not used, because it opens files by handle, anywhere. */
+export const READ_FILES: FileRights = { kind: 'files', capabilities: ['dac_override'] }
+/** Lets a program create every kind of file, with any owner, mode and file capability. */
+export const WRITE_FILES: FileRights = {
+  kind: 'files',
+  capabilities: ['dac_override', 'chown', 'fowner', 'fsetid', 'mknod', 'setfcap'],
+}
+
+/** The program still cannot mount. But an attacker who takes it over commands the whole file system with ioctl(2). */
+export const withSysAdmin = ({ capabilities }: FileRights): FileRights => ({
+  kind: 'files',
+  capabilities: [...capabilities, 'sys_admin'],
+})
+
+export interface SandboxMount {
+  readonly source: string
+  readonly target: string
+  readonly writable?: boolean
+}
+
+export interface Sandbox {
+  /** The program and its arguments. */
+  readonly command: readonly string[]
+  readonly rights: Rights
+  readonly mounts?: readonly SandboxMount[]
+  /** The contents of further files, by path. They stay in memory, and the program may read and run them. */
+  readonly files?: Readonly<Record<string, string>>
+  /** Unlike the arguments, other users of the host cannot read it. */
+  readonly env?: NodeJS.ProcessEnv
+  readonly workingFolder?: string
+  /** Gives the program the host's network, name servers and certificate authorities. */
+  readonly network?: boolean
+  /** Gives a program with `FileRights` a read-only /proc. It becomes process 1, and should start no others. */
+  readonly proc?: boolean
+  /** For each process. */
+  readonly maxMemoryBytes?: number
+  readonly maxFileBytes?: number | undefined
+}

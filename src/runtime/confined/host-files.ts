@@ -1,0 +1,49 @@
+/** Lists the files of the host that programs need in order to run. */
+import { existsSync, lstatSync, readlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import type { SandboxMount } from './contract.ts'
+
+export const SYSTEM_PATH = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
+const SYSTEM_FOLDERS = ['/usr', '/bin', '/sbin', '/lib', '/lib64']
+/** Not all of /etc/ssl, which also has private keys. */
+const NETWORK_FILES = [
+  ...['/etc/resolv.conf', '/etc/hosts', '/etc/gai.conf', '/etc/ssl/certs', '/etc/ssl/openssl.cnf'],
+  ...['/etc/pki/tls/certs', '/etc/pki/ca-trust', '/etc/ca-certificates', '/etc/crypto-policies'],
+]
+
+export const isInstalled = (program: string): boolean =>
+  program.startsWith('/') || SYSTEM_PATH.some((folder) => existsSync(join(folder, program)))
+
+/** Returns the options of bwrap that show programs and libraries. */
+export function listSystemOptions(): readonly string[] {
+  return SYSTEM_FOLDERS.filter((path) => existsSync(path)).flatMap((path) =>
+    lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
+  )
+}
+
+/** @param env it may name further certificates */
+export function listNetworkMounts(env: NodeJS.ProcessEnv = {}): readonly SandboxMount[] {
+  const certificates = [env['SSL_CERT_FILE'] ?? '', ...(env['SSL_CERT_DIR'] ?? '').split(':')]
+  return toMounts([...NETWORK_FILES, ...certificates.filter((path) => !isBelow(path, NETWORK_FILES))])
+}
+
+function isBelow(path: string, folders: readonly string[]): boolean {
+  return folders.some((folder) => path.startsWith(`${folder}/`))
+}
+
+function toMounts(paths: readonly string[]): readonly SandboxMount[] {
+  const needed = paths.filter((path) => !isBelow(path, SYSTEM_FOLDERS) && existsSync(path))
+  return needed.map((path) => ({ source: path, target: path }))
+}
+
+const FROM_SOURCE = import.meta.filename.endsWith('.ts')
+const PRODUCT_ROOT = join(import.meta.dirname, FROM_SOURCE ? '../../..' : '..')
+const CODE = FROM_SOURCE ? [join(PRODUCT_ROOT, 'src'), join(PRODUCT_ROOT, 'proto')] : [import.meta.dirname]
+
+/** What Node needs to run one of Essaim's own programs. */
+export const NODE_MOUNTS = toMounts([
+  process.execPath,
+  ...CODE,
+  join(PRODUCT_ROOT, 'node_modules'),
+  join(PRODUCT_ROOT, 'package.json'),
+])

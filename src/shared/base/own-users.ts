@@ -1,0 +1,12 @@
+/**
+ * The users, and groups, of the programs that essaimd starts without root's rights. Neither Debian nor systemd gives out
+ * the ids 65520 to 65533, and they also exist in a machine that is itself a container.
+ */
+export const OWN_USERS = {
+  proxy: 65_521,
+  /** Also reads the Compose files of a checkout. */
+  git: 65_522,
+  backup: 65_523,
+  /** Programs that only convert their input, such as xz. */
+  parser: 65_524,
+} as const

@@ -1,0 +1,66 @@
+/** Reads a checkout in a sandbox (project/process.ts). Files can make a parser take any time and memory. */
+import { chownSync, lstatSync, statSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { relative } from 'node:path'
+import { deserialize } from 'node:v8'
+import { hasCode, invalidArgument } from '../../shared/base/errors.ts'
+import { OWN_USERS } from '../../shared/base/own-users.ts'
+import { asUser, NODE_MOUNTS, READ_FILES, runConfinedToEnd, type Rights } from '../../runtime/confined/index.ts'
+import { resolveWithin } from '../../runtime/layers/index.ts'
+import { LocalTrees, type LocalObjects } from '../file-trees/local.ts'
+import type { ObjectSource } from '../file-trees/transfer.ts'
+import type { GitComponents } from './contract.ts'
+import type { ProjectOrder, ProjectResult, ReadProject } from './project/contract.ts'
+
+/** Reading a project of the largest size takes about half a minute. */
+const PROJECT_TIMEOUT_MS = 120_000
+const PROJECT_HEAP_MB = 512
+/** Includes buffers, and what V8 only reserves. */
+const MAX_MEMORY_BYTES = 4 * 2 ** 30
+/** The reader itself refuses half of this, with a clear error. */
+const MAX_OBJECTS_BYTES = 128 << 20
+
+/** @throws invalid-argument `compose-file`; the signal's reason */
+export async function readProject({ program }: GitComponents, order: ProjectOrder, signal: AbortSignal): Promise<ReadProject> {
+  const { folder, objectsFile } = order
+  writeFileSync(objectsFile, '')
+  chownSync(objectsFile, OWN_USERS.git, OWN_USERS.git)
+  const sandbox = {
+    command: [process.execPath, `--max-old-space-size=${PROJECT_HEAP_MB}`, program],
+    rights: chooseRights(),
+    mounts: [...NODE_MOUNTS, { source: folder, target: folder }, { source: objectsFile, target: objectsFile, writable: true }],
+    proc: true,
+    maxMemoryBytes: MAX_MEMORY_BYTES,
+    maxFileBytes: MAX_OBJECTS_BYTES,
+  }
+  const options = { input: JSON.stringify(order), timeoutMs: PROJECT_TIMEOUT_MS, signal }
+  const { stdout } = await runConfinedToEnd(sandbox, options).catch((error: unknown) => {
+    if (!hasCode(error, 'program-failed')) throw error
+    const message = `reading the project took more than ${PROJECT_HEAP_MB} MB or ${PROJECT_TIMEOUT_MS / 1_000} s`
+    throw invalidArgument('compose-file', message, { cause: error })
+  })
+  const result = JSON.parse(stdout) as ProjectResult
+  if ('error' in result) throw invalidArgument('compose-file', result.error)
+  return result
+}
+
+/** Outside the package, Essaim's own files may be closed to other users. */
+function chooseRights(): Rights {
+  const isReadableByAll = NODE_MOUNTS.every(({ source }) => (statSync(source).mode & 0o004) !== 0)
+  return isReadableByAll ? asUser('git') : READ_FILES
+}
+
+/** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */
+export async function readTrees({ folder, objectsFile }: Pick<ProjectOrder, 'folder' | 'objectsFile'>): Promise<ObjectSource> {
+  const objects = deserialize(await readFile(objectsFile)) as LocalObjects
+  const trees = new LocalTrees(objects)
+  const isOwnFile = (path: string): boolean =>
+    resolveWithin(folder, relative(folder, path)) === path && lstatSync(path).isFile()
+  return {
+    open(digest) {
+      const object = objects.get(digest)
+      if (object === undefined) return undefined
+      return Buffer.isBuffer(object) || isOwnFile(object.path) ? trees.open(digest) : undefined
+    },
+  }
+}
