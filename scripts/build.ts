@@ -27,6 +27,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'history-thread': 'src/monitoring/history/thread.ts',
   'log-job': 'src/monitoring/history/logs/process.ts',
   'git-job': 'src/stacks/git/project/process.ts',
+  'copy-job': 'src/runtime/copy-jobs/process.ts',
   'file-job': 'src/runtime/file-jobs/process.ts',
 }
 

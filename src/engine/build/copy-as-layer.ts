@@ -7,6 +7,8 @@
 import { closeSync, fstatSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Readable } from 'node:stream'
+import { parseMode } from '../../shared/dockerfile/index.ts'
+import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { entriesTar } from '../../runtime/layers/index.ts'
 import {
   entriesBelow,
@@ -17,7 +19,7 @@ import {
   withRoot,
   type TreeEntry,
 } from '../../runtime/tree/index.ts'
-import { openDestination, type CopyInstructionOptions } from './copy.ts'
+import type { CopyInstructionOptions } from './copy.ts'
 import type { Gathered } from './gather.ts'
 import { ROOT } from './owner.ts'
 
@@ -72,8 +74,9 @@ async function* copiesOf(
   folder: string,
   names: ReadonlySet<string>,
   prefix: string,
-  { owner = ROOT, keepsOwners, mode }: CopyInstructionOptions,
+  { owner = ROOT, keepsOwners, chmod }: CopyInstructionOptions,
 ): AsyncGenerator<TreeEntry> {
+  const mode = parseMode(chmod)
   const root = openSync(folder, OPEN_FOLDER)
   const isNamed = (path: string): boolean => names.has(path.slice(prefix.length))
   try {

@@ -1,7 +1,6 @@
 /** Plans one COPY or ADD: finds its sources, and describes all that decides its result. */
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
-import { setImmediate } from 'node:timers/promises'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { parseMode, type CopyAction } from '../../shared/dockerfile/index.ts'
 import { copyAsLayer } from './copy-as-layer.ts'
@@ -24,7 +23,8 @@ export async function planCopy(action: CopyAction, workingDir: string, parts: Ga
   const { expand, reporter, signal } = parts
   const chown = expand(action.owner)
   const chmod = expand(action.mode)
-  const mode = parseMode(chmod)
+  // Refuses a wrong mode before any source is fetched.
+  parseMode(chmod)
   const destination = expand(action.destination)
   const target = toTarget(workingDir, destination)
   const isFromImage = parts.isImage(action.from)
@@ -48,7 +48,7 @@ export async function planCopy(action: CopyAction, workingDir: string, parts: Ga
     inputs: [action.is, flags, keepsOwners, gathered.map(({ source, unpacks }) => [unpacks, source.isWhole])],
     async apply(tree) {
       const owner = await resolveOwner(tree, chown, reporter)
-      const options = { instruction: action.is, owner, keepsOwners, mode, scratch: parts.scratch, signal }
+      const options = { instruction: action.is, owner, keepsOwners, chmod, scratch: parts.scratch, signal }
       const archive = copyAsLayer(tree, gathered, target, options)
       if (archive === undefined) await copyEach(tree, gathered, target, options)
       return archive
@@ -69,8 +69,6 @@ async function copyEach(
   options: CopyInstructionOptions,
 ): Promise<void> {
   for (const { source, unpacks } of gathered) {
-    // Yield to the event loop. Small files are copied synchronously, and one instruction can name very many.
-    await setImmediate()
     const file = join(source.folder, source.names[0] ?? '')
     if (unpacks && !source.isFolder && (await isArchive(file))) await unpackInto(tree, file, target, options)
     else await copyInto(tree, source, target, options)

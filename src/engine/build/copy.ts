@@ -1,29 +1,11 @@
-/**
- * Copies files into the tree of an image that is being built. The image may contain links to any path: none is followed
- * out of the tree.
- */
-import { closeSync, createReadStream, fstatSync, openSync } from 'node:fs'
+/** Copies files into the tree of an image that is being built. The work is done in a sandbox. */
+import { createReadStream } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
-import { hasCode, invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
-import type { ModeChange } from '../../shared/dockerfile/index.ts'
-import { decompress, extract, extractInto, TarParser } from '../../runtime/layers/index.ts'
-import {
-  copyAttributes,
-  copyEntry,
-  copyTree,
-  OPEN_FOLDER,
-  openNewFolder,
-  openInRoot,
-  resolveInRoot,
-  statInRoot,
-  toBytes,
-  withRoot,
-  type CopyOptions as TreeCopyOptions,
-  type Owner,
-} from '../../runtime/tree/index.ts'
-import type { CopySource } from './files.ts'
-import { ROOT } from './owner.ts'
+import { join } from 'node:path'
+import { hasCode, systemErrorCode } from '../../shared/base/errors.ts'
+import { runCopyJob, toCopyError, type CopiedFiles } from '../../runtime/copy-jobs/index.ts'
+import { decompress, extract, TarParser } from '../../runtime/layers/index.ts'
+import type { Owner } from '../../runtime/tree/index.ts'
 
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
@@ -32,8 +14,8 @@ export interface CopyInstructionOptions {
   readonly owner: Owner | undefined
   /** Whether the files keep their owners. Otherwise they belong to `owner`, or to root. */
   readonly keepsOwners: boolean
-  /** Undefined keeps the mode of each file. */
-  readonly mode: ModeChange | undefined
+  /** That of `--chmod`; '' keeps the mode of each file. */
+  readonly chmod: string
   /** A folder that is removed after the build. */
   readonly scratch: string
   readonly signal: AbortSignal
@@ -56,20 +38,14 @@ const EXTRACT_OPTIONS = [
  */
 export async function copyInto(
   tree: string,
-  source: CopySource,
+  source: CopiedFiles & { readonly folder: string },
   destination: string,
   options: CopyInstructionOptions,
 ): Promise<void> {
-  const path = withRoot(tree, (root) => resolveInRoot(root, destination))
-  const isFolder = withRoot(tree, (root) => statInRoot(root, path)?.isDirectory() === true)
-  const isInto = source.isFolder || destination.endsWith('/') || isFolder
-  const [name = ''] = source.names
-  await withFolders(source.folder, tree, isInto ? path : dirname(path), options, async (from, to) => {
-    if (source.isFolder) await copyTree(from, to, { ...attributesOf(options), only: source.names })
-    else await copyEntry(from, name, to, isInto ? source.name : basename(path), attributesOf(options))
-    if (source.isWhole && !isFolder && !destination.endsWith('/'))
-      copyAttributes(from, to, fstatSync(from), attributesOf(options))
-  })
+  const { instruction, owner, keepsOwners, chmod } = options
+  const folders = { source: source.folder, target: tree }
+  const request = { ...folders, files: source, destination, instruction, owner, keepsOwners, chmod }
+  await runCopyJob('copyIntoImage', request, toJobOptions(options))
 }
 
 /**
@@ -82,13 +58,10 @@ export async function unpackInto(
   destination: string,
   options: CopyInstructionOptions,
 ): Promise<void> {
-  closeSync(openDestination(tree, destination, options))
-  const openPath = (path: string): number =>
-    withRoot(tree, (root) => openInRoot(root, Buffer.from(path, 'latin1'), OPEN_FOLDER))
+  const request = { target: tree, destination, instruction: options.instruction, owner: options.owner }
   const source = createReadStream(archive)
   try {
-    const asInArchive = { owner: (owner: Owner) => owner, noOverwriteDirNonDir: false, signal: options.signal }
-    await extractInto(source, openPath, toBytes(destination), asInArchive)
+    await runCopyJob('unpackIntoImage', request, { ...toJobOptions(options), upload: source })
   } catch (cause) {
     const needsTar = hasCode(cause, 'bad-archive') || ['ENOENT', 'ENOTDIR'].includes(systemErrorCode(cause) ?? '')
     if (!needsTar) throw toCopyError(options, cause)
@@ -116,61 +89,10 @@ async function unpackWithTar(
     errorPrefix: `${options.instruction} failed: `,
     signal: options.signal,
   })
-  await withFolders(staging, tree, destination, options, (from, to) => copyTree(from, to, { signal: options.signal }))
+  await copyInto(tree, { folder: staging, isFolder: true, name: '' }, destination, { ...options, keepsOwners: true, chmod: '' })
 }
 
-function attributesOf({ owner = ROOT, keepsOwners, mode, signal }: CopyInstructionOptions): TreeCopyOptions {
-  return {
-    signal,
-    ...(keepsOwners ? {} : { owner: () => owner }),
-    ...(mode === undefined ? {} : { mode }),
-  }
-}
-
-/** Opens the source folder and the destination folder. */
-async function withFolders(
-  source: string,
-  tree: string,
-  destination: string,
-  options: CopyInstructionOptions,
-  copy: (from: number, to: number) => Promise<void>,
-): Promise<void> {
-  using opened = new DisposableStack()
-  const from = opened.adopt(openSync(source, OPEN_FOLDER), closeSync)
-  const to = opened.adopt(openDestination(tree, destination, options), closeSync)
-  try {
-    await copy(from, to)
-  } catch (cause) {
-    throw toCopyError(options, cause)
-  }
-}
-
-/**
- * Opens a folder of the tree. Creates it and its parents if they are missing.
- * @returns a descriptor that the caller closes
- * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
- */
-export function openDestination(
-  tree: string,
-  destination: string,
-  options: Pick<CopyInstructionOptions, 'instruction' | 'owner'>,
-): number {
-  try {
-    return withRoot(tree, (root) => openNewFolder(root, resolveInRoot(root, destination), options.owner))
-  } catch (cause) {
-    throw failed(options, `${destination} is not a directory`, cause)
-  }
-}
-
-function toCopyError(options: CopyInstructionOptions, cause: unknown): unknown {
-  return cause instanceof Error && 'syscall' in cause ? failed(options, cause.message, cause) : cause
-}
-
-function failed({ instruction }: Pick<CopyInstructionOptions, 'instruction'>, why: string, cause: unknown): Error {
-  return systemErrorCode(cause) === 'ENOSPC'
-    ? resourceExhausted('no-space', `${instruction} failed: no space left on device`, { cause })
-    : invalidArgument('copy-failed', `${instruction} failed: ${why}`, { cause })
-}
+const toJobOptions = ({ scratch, signal }: CopyInstructionOptions) => ({ subject: scratch, signal })
 
 /** Returns whether ADD unpacks a file: whether it is a tar archive, compressed or not. */
 export async function isArchive(path: string): Promise<boolean> {

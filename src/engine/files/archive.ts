@@ -30,7 +30,7 @@ function createJob(
 ) {
   const ids = hostIdsOf(context, container)
   return {
-    request: { view, path, reference, ids, linkRules },
+    request: { view, containerId: container.id, path, reference, ids, linkRules },
     options: { mayHang, clock: context.options.clock, signal },
   }
 }

@@ -2,7 +2,8 @@
  * Stores open files in the queue of a socket pair, as messages with descriptors (unix(7), SCM_RIGHTS) that are never
  * received. A process that keeps both ends of the pair open also keeps these files open, without running any code.
  */
-import { addressOf, libc } from '../../shared/base/libc.ts'
+import { HEADER_BYTES, Message, MSG_CMSG_CLOEXEC, rightsMessage } from '../../shared/base/descriptor-messages.ts'
+import { libc } from '../../shared/base/libc.ts'
 import {
   AF_UNIX,
   check,
@@ -16,9 +17,7 @@ import {
   MSG_DONTWAIT,
 } from './libc.ts'
 
-const SCM_RIGHTS = 1
 const MSG_PEEK = 2
-const MSG_CMSG_CLOEXEC = 0x4000_0000
 
 /** Size of the queue: some 1,000 messages. `put` fails when it is full. */
 const QUEUE_BYTES = 1 << 20
@@ -30,7 +29,6 @@ const WALK_BYTES = 64 << 10
 /** Maximum number of steps of one walk. It is larger than the number of messages that fit. */
 const WALK_LIMIT = 4_096
 const NAME_BYTES = 256
-const HEADER_BYTES = 16
 /** Maximum number of descriptors per message. */
 const DESCRIPTORS_LIMIT = 2
 
@@ -41,44 +39,6 @@ export interface Parked {
 
 /** What happens with a message. `take` keeps it in the queue and gives its descriptors to the caller. */
 export type MessageAction = 'keep' | 'drop' | 'take'
-
-/** One message as struct msghdr on 64-bit machines. The buffers live as long as this object. */
-class Message {
-  readonly data: Buffer
-  readonly control: Buffer
-  readonly header = Buffer.alloc(56)
-  readonly #vector = Buffer.alloc(16)
-
-  constructor(data: Buffer, control: Buffer) {
-    this.data = data
-    this.control = control
-    this.#vector.writeBigUInt64LE(addressOf(data), 0)
-    this.#vector.writeBigUInt64LE(BigInt(data.length), 8)
-    this.header.writeBigUInt64LE(addressOf(this.#vector), 16)
-    this.header.writeBigUInt64LE(1n, 24)
-    if (control.length === 0) return
-    this.header.writeBigUInt64LE(addressOf(control), 32)
-    this.header.writeBigUInt64LE(BigInt(control.length), 40)
-  }
-
-  /** Descriptors that were received with the message. */
-  get fds(): readonly number[] {
-    const length = this.header.readBigUInt64LE(40) >= BigInt(HEADER_BYTES) ? Number(this.control.readBigUInt64LE(0)) : 0
-    return Array.from({ length: Math.max(0, length - HEADER_BYTES) / 4 }, (_, index) =>
-      this.control.readInt32LE(HEADER_BYTES + 4 * index),
-    )
-  }
-}
-
-function rightsMessage(fds: readonly number[]): Buffer {
-  if (fds.length === 0) return Buffer.alloc(0)
-  const control = Buffer.alloc(HEADER_BYTES + ((4 * fds.length + 7) & ~7))
-  control.writeBigUInt64LE(BigInt(HEADER_BYTES + 4 * fds.length), 0)
-  control.writeInt32LE(SOL_SOCKET, 8)
-  control.writeInt32LE(SCM_RIGHTS, 12)
-  for (const [index, fd] of fds.entries()) control.writeInt32LE(fd, HEADER_BYTES + 4 * index)
-  return control
-}
 
 export class DescriptorQueue {
   readonly #in: number

@@ -2,7 +2,7 @@
 import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import { readTextInRoot, sharedPathOf } from '../tree/index.ts'
-import { openRoot, type FilesView } from './archives.ts'
+import { openRoot, type FilesView } from './views.ts'
 import { findFoldersWith } from './marked-folders.ts'
 
 const MAX_VERSION_BYTES = 16

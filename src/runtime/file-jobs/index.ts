@@ -10,10 +10,10 @@
 import { runInProcess, type JobProcessOptions } from './launch.ts'
 import { perform, type JobName, type JobRequest, type JobResult } from './table.ts'
 
-export type { FilesView, PathStat } from './archives.ts'
+export type { LinkRules, PathStat } from '../copy-jobs/index.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
 export { readPostgresVersion } from './database-files.ts'
-export type { LinkRules } from './guarded-links.ts'
+export type { FilesView } from './views.ts'
 export { hasRemoteMount, mayHang } from './remote.ts'
 export type { FileSystemSpace } from './space.ts'
 

@@ -4,8 +4,9 @@ import { join } from 'node:path'
 import { PassThrough, type Duplex } from 'node:stream'
 import pLimit from 'p-limit'
 import type { Clock } from '../../shared/base/clock.ts'
-import { deadlineExceeded, EssaimError, internalError, type ErrorDetail } from '../../shared/base/errors.ts'
+import { deadlineExceeded, internalError } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { toError, type Report } from '../copy-jobs/index.ts'
 import type { JobName, JobStreams } from './table.ts'
 
 const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'file-job.js')
@@ -23,13 +24,6 @@ export interface FileJobMessage {
   readonly name: JobName
   readonly request: unknown
 }
-
-/** What the process sends. With `hasArchive`, the bytes follow on descriptor 4, and the process may still fail. */
-export type Report =
-  | { readonly kind: 'alive' }
-  | { readonly kind: 'result'; readonly result: unknown; readonly hasArchive: boolean }
-  | { readonly kind: 'refused'; readonly detail: ErrorDetail }
-  | { readonly kind: 'failed'; readonly message: string; readonly code: string | undefined }
 
 export function runInProcess(name: JobName, request: unknown, options: JobProcessOptions): Promise<unknown> {
   const job = new JobProcess(options)
@@ -86,8 +80,7 @@ class JobProcess {
 
   #receive(report: Report, bytes: Duplex): void {
     this.#expectReport()
-    if (report.kind === 'refused') this.#failure.abort(new EssaimError(report.detail))
-    if (report.kind === 'failed') this.#failure.abort(Object.assign(new Error(report.message), { code: report.code }))
+    if (report.kind === 'refused' || report.kind === 'failed') this.#failure.abort(toError(report))
     if (report.kind !== 'result') return
     if (report.hasArchive) {
       this.#archive = bytes.pipe(new PassThrough(), { end: false })

@@ -5,12 +5,11 @@ import { Socket } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { systemClock } from '../../shared/base/clock.ts'
-import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
-import type { FileJobMessage, Report } from './launch.ts'
+import { ALIVE_MS, awaitHelpers, toReport, type Report } from '../copy-jobs/index.ts'
+import type { FileJobMessage } from './launch.ts'
 import { perform } from './table.ts'
 
 const BYTES_FD = 4
-const ALIVE_MS = 5_000
 
 function send(report: Report): Promise<unknown> {
   return new Promise((resolve) => process.send?.(report, resolve))
@@ -25,18 +24,11 @@ async function work({ name, request }: FileJobMessage): Promise<void> {
   } else await send({ kind: 'result', result, hasArchive: false })
 }
 
-function toReport(error: unknown): Report {
-  if (!(error instanceof EssaimError))
-    return { kind: 'failed', message: messageOf(error), code: systemErrorCode(error) }
-  const { code, message, facts, hint } = error
-  return { kind: 'refused', detail: { class: error.class, code, message, facts, ...(hint && { hint }) } }
-}
-
 if (process.connected) {
   // `process.exit` would wait for a thread that hangs.
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
-  // The report passes through the main thread and the pool, so it shows that neither of them hangs.
-  systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
+  // The report passes through the main thread and the pool, so it shows that neither they nor a helper hang.
+  systemClock().every(ALIVE_MS, () => void Promise.all([access('/'), awaitHelpers()]).then(() => send({ kind: 'alive' })))
   const [job] = (await once(process, 'message')) as [FileJobMessage]
   await work(job).catch((error: unknown) => send(toReport(error)))
   process.exit(0)

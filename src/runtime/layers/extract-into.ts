@@ -24,7 +24,6 @@ import {
   within,
   type Owner,
 } from '../tree/index.ts'
-import { decompress } from './compression.ts'
 import { TarParser, type TarDetails, type TarHeader } from './tar/parser.ts'
 import { replaced, TargetFolders } from './target-folders.ts'
 
@@ -33,7 +32,6 @@ export interface ExtractIntoOptions {
   readonly owner: (source: Owner) => Owner
   /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
   readonly noOverwriteDirNonDir: boolean
-  readonly signal?: AbortSignal | undefined
 }
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK, S_IFIFO } = constants
@@ -44,13 +42,12 @@ const MAX_FOLDER_BYTES = 64 << 20
 const RECORD_BYTES = 64
 
 /**
- * Unpacks into the folder at `path`. Restores owners, permissions, times and extended attributes. Replaces
+ * Unpacks an uncompressed archive into the folder at `path`. Restores owners, permissions, times and extended attributes. Replaces
  * existing files and merges folders. After an error, the entries that were already unpacked stay, as in Docker.
  *
  * @param openPath opens a folder (OPEN_FOLDER) by its path in the container, and decides which links are followed
  * @param path path as a byte string (latin1)
- * @throws invalid-argument `bad-archive`, `overwrite-refused`; conflict `replaced-meanwhile`; the signal's reason;
- * the system's error
+ * @throws invalid-argument `bad-archive`, `overwrite-refused`; conflict `replaced-meanwhile`; the system's error
  */
 export async function extractInto(
   archive: Readable,
@@ -61,9 +58,7 @@ export async function extractInto(
   const parser = new TarParser(MAX_ENTRIES, 'latin1')
   const writer = new EntryWriter(openPath, path, options)
   try {
-    const { stream } = await decompress(archive)
-    for await (const chunk of stream as AsyncIterable<Buffer>) {
-      options.signal?.throwIfAborted()
+    for await (const chunk of archive as AsyncIterable<Buffer>) {
       for (const event of parser.feed(chunk)) {
         if (event.kind === 'entry') await writer.begin(event.header)
         else if (event.kind === 'data') await writer.add(event.chunk)

@@ -8,10 +8,10 @@
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
 import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { runCopyJob } from '../copy-jobs/index.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
-  copyTree,
   isEmptyFolder,
   makeFolderInRoot,
   OPEN_FOLDER,
@@ -22,6 +22,7 @@ import {
   removeEntry,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
+  sharedPathOf,
   within,
   withRoot,
 } from '../tree/index.ts'
@@ -77,7 +78,7 @@ export async function copyUp(options: {
 async function fill(
   source: number,
   volume: number,
-  { isDurable = false, isReadOnly = false }: Partial<Record<'isDurable' | 'isReadOnly', boolean>>,
+  { rootfs, destination, isDurable = false, isReadOnly = false }: Parameters<typeof copyUp>[0],
 ): Promise<void> {
   const takeAttributes = (): void => {
     if (!isReadOnly) copyAttributes(source, volume, fstatSync(source))
@@ -88,7 +89,8 @@ async function fill(
     const name = `${INCOMPLETE}${randomUUID()}`
     mkdirSync(within(volume, name), 0o700)
     using opened = new DisposableStack()
-    await copyTree(source, opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync))
+    const target = opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync)
+    await runCopyJob('copyFolder', { source: rootfs, path: destination, target: sharedPathOf(target) }, { subject: rootfs })
     takeAttributes()
     if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
     renameSync(within(volume, name), within(volume, COMPLETE))

@@ -16,7 +16,7 @@ export {
   type Pair,
 } from './instructions.ts'
 export { readLines, type HereDocument } from './lines.ts'
-export { parseMode, type ModeChange } from './mode.ts'
+export { parseMode } from './mode.ts'
 export { readMount, type RunMount } from './mount.ts'
 export {
   BuildPlan,

@@ -1,5 +1,5 @@
 /**
- * Decides which links `docker cp` follows. The copy runs as root of the host. With a symbolic link, a process in a
+ * Decides which links `docker cp` follows. The copy has root's rights on files. With a symbolic link, a process in a
  * container could make the copy read or write files that the process itself may not. So outside the container's root
  * file system, a link must lead to a place where its owner can write.
  */

@@ -6,9 +6,8 @@
  */
 import { closeSync, constants, fstatSync, openSync, readlinkSync, type Stats } from 'node:fs'
 import { posix } from 'node:path'
-import { Readable } from 'node:stream'
+import type { Readable } from 'node:stream'
 import {
-  conflict,
   EssaimError,
   invalidArgument,
   messageOf,
@@ -18,30 +17,20 @@ import {
 } from '../../shared/base/errors.ts'
 import { entryTar } from '../layers/archive.ts'
 import { extractInto } from '../layers/extract-into.ts'
-import { OPEN_FOLDER, OPEN_PATH, openTop, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
+import { OPEN_FOLDER, OPEN_PATH, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
-import { openPart } from '../volume/device-mounts.ts'
 import { GuardedLinks, type LinkRules } from './guarded-links.ts'
 
 const O_NOFOLLOW = constants.O_NOFOLLOW
 
-/** The part of a container's files that contains a path. */
-export interface FilesView {
-  /** Path on the host of the root file system, volume or bound folder. */
-  readonly root: string
-  /** Whether `root` leads to the root folder of a running process, which may have called chroot(2). */
-  readonly isOfProcess?: boolean
-  /** The folder within `root` that is mounted. By default, `root` itself. */
-  readonly subpath?: string | undefined
-  /** Further restrictions of openat2(2) for `subpath`. */
-  readonly resolve?: number
-  /** Where that folder is mounted in the container. */
+interface Place {
+  /** Where the job's folder is mounted in the container. */
   readonly base: string
   /** The path below that folder. */
   readonly path: string
 }
 
-interface OpenView extends FilesView, Disposable {
+interface OpenView extends Place, Disposable {
   readonly rootFd: number
   readonly links: GuardedLinks
 }
@@ -54,8 +43,8 @@ export interface PathStat {
   readonly linkTarget: string
 }
 
-interface CopyRequest {
-  readonly view: FilesView
+export interface CopyRequest {
+  readonly view: Place
   /** The path and the container, as the client has named them. */
   readonly path: string
   readonly reference: string
@@ -64,20 +53,11 @@ interface CopyRequest {
   readonly linkRules: LinkRules | undefined
 }
 
-function open({ view, linkRules, ids }: CopyRequest): OpenView {
-  const rootFd = openRoot(view)
-  return { ...view, rootFd, links: new GuardedLinks(rootFd, linkRules, ids), [Symbol.dispose]: () => closeSync(rootFd) }
-}
+type ReadRequest = CopyRequest & { readonly source: string }
 
-export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
-  if (isOfProcess) return openTop(root)
-  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
-  try {
-    return openSync(root, OPEN_FOLDER)
-  } catch (cause) {
-    if (systemErrorCode(cause) !== 'ENOTDIR') throw cause
-    throw conflict('file-mount', `${base} is a file of the host: copy ${root} there, or start the container`, { cause })
-  }
+function open(root: string, { view, linkRules, ids }: CopyRequest): OpenView {
+  const rootFd = openSync(root, OPEN_FOLDER)
+  return { ...view, rootFd, links: new GuardedLinks(rootFd, linkRules, ids), [Symbol.dispose]: () => closeSync(rootFd) }
 }
 
 function throwMissing(path: string, reference: string, cause: unknown): never {
@@ -138,8 +118,8 @@ function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
 }
 
 /** Describes a path. Clients follow `linkTarget` themselves, so a link that `GuardedLinks` refuses is an error. */
-export function statArchive(request: CopyRequest): PathStat {
-  using opened = open(request)
+export function statArchive(request: ReadRequest): PathStat {
+  using opened = open(request.source, request)
   const fd = openAsked(opened, request.path, request.reference)
   try {
     return readStat(request.path, fd, () => targetOf(opened, fd))
@@ -175,12 +155,12 @@ function goMode(facts: Stats): number {
   return kinds.reduce((mode, [holds, bit]) => (holds ? mode + 2 ** bit : mode), facts.mode & 0o777)
 }
 
-export function getArchive(request: CopyRequest): {
+export function getArchive(request: ReadRequest): {
   readonly stat: PathStat
   readonly archive: Readable
 } {
   const { path, reference, ids } = request
-  using opened = open(request)
+  using opened = open(request.source, request)
   // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
   const fd = openAsked(opened, path, reference)
   try {
@@ -208,28 +188,25 @@ function kernelDevices({ rootFd }: OpenView): readonly number[] {
   return ['/proc', '/sys', '/dev'].flatMap((path) => statInRoot(rootFd, path)?.dev ?? []).filter((dev) => dev !== own)
 }
 
-interface PutRequest extends CopyRequest {
+export interface PutRequest extends CopyRequest {
   readonly noOverwriteDirNonDir: boolean
   /** Owner of all new files, as the container sees it. By default, the owners in the archive apply. */
   readonly owner: Owner | undefined
 }
 
 export async function putArchive(
-  request: PutRequest,
-  { upload, signal }: { readonly upload?: Readable | undefined; readonly signal?: AbortSignal | undefined },
-): Promise<void> {
+request: PutRequest & { readonly target: string }, upload: Readable): Promise<void> {
   const { path, reference, ids, owner, noOverwriteDirNonDir } = request
-  using opened = open(request)
+  using opened = open(request.target, request)
   try {
     closeSync(openTarget(opened, path, reference))
     await extractInto(
-      upload ?? Readable.from([]),
+      upload,
       (folder) => opened.links.open(folder, OPEN_FOLDER),
       toBytes(opened.path),
       {
         noOverwriteDirNonDir,
         owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
-        signal,
       },
     )
   } catch (error) {

@@ -1,0 +1,84 @@
+/** Starts the helper process (process.ts) in its sandbox, and exchanges messages with it. */
+import { closeSync } from 'node:fs'
+import { join } from 'node:path'
+import { sendDescriptors } from '../../shared/base/descriptor-messages.ts'
+import { internalError } from '../../shared/base/errors.ts'
+import { NODE_MOUNTS, runConfined, WRITE_FILES, type ConfinedProgram } from '../confined/index.ts'
+import { openSocketPair } from '../layers/linux/syscalls.ts'
+import { readMessages } from './messages.ts'
+import type { Report } from './reports.ts'
+import type { CopyOrder } from './table.ts'
+
+const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'copy-job.js')
+/** Enough for the names of the largest COPY. It includes what V8 only reserves. */
+const MAX_MEMORY_BYTES = 4 * 2 ** 30
+/** An error can quote the names of an archive's entry. A helper that sends a longer report is killed. */
+const MAX_REPORT_LENGTH = 16 << 20
+const SOCKET_BYTES = 64 << 10
+
+const awaitedReports = new Set<Promise<unknown>>()
+
+/** Resolves when each helper with a job has shown that it does not hang. */
+export const awaitHelpers = (): Promise<unknown> => Promise.allSettled(awaitedReports)
+
+export class Helper {
+  readonly #stop = new AbortController()
+  readonly #program: ConfinedProgram
+  readonly #reports: AsyncIterator<unknown>
+  readonly #socket: number
+
+  /** @throws failed-precondition `program-missing`; the system's error */
+  constructor() {
+    const { reader, writer } = openSocketPair(SOCKET_BYTES)
+    const { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE } = process.env
+    try {
+      this.#program = runConfined({
+        command: [process.execPath, '--v8-pool-size=1', PROGRAM],
+        // The kernel cannot map the owners of an overlay, or of a running container's mounts.
+        rights: WRITE_FILES,
+        mounts: NODE_MOUNTS,
+        env: { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE },
+        proc: true,
+        maxMemoryBytes: MAX_MEMORY_BYTES,
+        socket: reader,
+        signal: this.#stop.signal,
+      })
+    } catch (error) {
+      closeSync(writer)
+      throw error
+    } finally {
+      closeSync(reader)
+    }
+    this.#socket = writer
+    this.#reports = readMessages(this.#program.stdout, MAX_REPORT_LENGTH)
+  }
+
+  get isRunning(): boolean {
+    return !this.#stop.signal.aborted && this.#program.stdin.writable
+  }
+
+  /** @throws the system's error */
+  send(order: CopyOrder, fds: readonly number[]): void {
+    sendDescriptors(this.#socket, fds)
+    this.#program.stdin.write(`${JSON.stringify(order)}\n`)
+  }
+
+  /** @throws internal `program-failed`, `file-job-lost`; the reason of `stop` */
+  async readReport(): Promise<Report> {
+    const reading = this.#reports.next()
+    awaitedReports.add(reading)
+    const next = await reading.catch((error: unknown) => this.stop(error))
+    awaitedReports.delete(reading)
+    this.#stop.signal.throwIfAborted()
+    if (next?.done === false) return next.value as Report
+    await this.#program.ended
+    throw internalError('file-job-lost', 'the process that copies the files has ended unexpectedly')
+  }
+
+  /** Kills the helper. Resolves when it has ended, and never rejects. */
+  async stop(reason?: unknown): Promise<undefined> {
+    if (!this.#stop.signal.aborted) closeSync(this.#socket)
+    this.#stop.abort(reason)
+    await this.#program.ended.catch(() => undefined)
+  }
+}

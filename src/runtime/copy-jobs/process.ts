@@ -1,0 +1,43 @@
+/** The helper in the sandbox. It performs one job after the other, and ends with its input. */
+import { closeSync } from 'node:fs'
+import { access } from 'node:fs/promises'
+import { Socket } from 'node:net'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { systemClock } from '../../shared/base/clock.ts'
+import { receiveDescriptors } from '../../shared/base/descriptor-messages.ts'
+import { readMessages } from './messages.ts'
+import { ALIVE_MS, toReport, type Report } from './reports.ts'
+import { COPY_JOBS, type CopyOrder } from './table.ts'
+
+const DESCRIPTORS_FD = 3
+
+const send = (report: Report): void => void process.stdout.write(`${JSON.stringify(report)}\n`)
+
+async function* readUpload(bytes: Socket): AsyncGenerator<Buffer> {
+  send({ kind: 'reading' })
+  yield* bytes as AsyncIterable<Buffer>
+}
+
+/** Returns the last report, after it has closed the folders. */
+async function perform({ name, request, folders }: CopyOrder): Promise<Report> {
+  using opened = new DisposableStack()
+  const [socket = -1, ...fds] = receiveDescriptors(DESCRIPTORS_FD, folders.length + 1)
+  for (const fd of fds) opened.adopt(fd, closeSync)
+  const bytes = opened.adopt(new Socket({ fd: socket, allowHalfOpen: true }), (each) => each.destroy())
+  const paths = Object.fromEntries(folders.map((field, index) => [field, `/proc/self/fd/${String(fds[index])}`]))
+  const job = COPY_JOBS[name] as (request: object, upload: Readable) => unknown
+  const result = await job({ ...request, ...paths }, Readable.from(readUpload(bytes)))
+  if (!(result instanceof Object && 'archive' in result && result.archive instanceof Readable))
+    return { kind: 'result', result, hasArchive: false }
+  const { archive } = result
+  const closed = new Promise((resolve) => archive.once('close', resolve))
+  send({ kind: 'result', result: { ...(result as object), archive: undefined }, hasArchive: true })
+  await pipeline(archive, bytes).finally(() => closed)
+  return { kind: 'result', result: undefined, hasArchive: false }
+}
+
+// The report passes through the main thread and the pool, so it shows that neither of them hangs.
+systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
+for await (const order of readMessages(process.stdin)) send(await perform(order as CopyOrder).catch(toReport))
+process.exit(0)

@@ -1,0 +1,59 @@
+/** Opens the folder of a `docker cp`, which may hang, and gives it to the sandbox. */
+import { closeSync, openSync } from 'node:fs'
+import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
+import { runCopyJob, type CopyRequest, type PutRequest } from '../copy-jobs/index.ts'
+import { OPEN_FOLDER, openTop, sharedPathOf } from '../tree/index.ts'
+import { openPart } from '../volume/device-mounts.ts'
+import type { JobStreams } from './table.ts'
+
+/** The part of a container's files that contains a path. */
+export interface FilesView {
+  /** Path on the host of the root file system, volume or bound folder. */
+  readonly root: string
+  /** Whether `root` leads to the root folder of a running process, which may have called chroot(2). */
+  readonly isOfProcess?: boolean
+  /** The folder within `root` that is mounted. By default, `root` itself. */
+  readonly subpath?: string | undefined
+  /** Further restrictions of openat2(2) for `subpath`. */
+  readonly resolve?: number
+  /** Where that folder is mounted in the container. */
+  readonly base: string
+  /** The path below that folder. */
+  readonly path: string
+}
+
+interface InContainer {
+  readonly view: FilesView
+  readonly containerId: string
+}
+
+export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
+  if (isOfProcess) return openTop(root)
+  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
+  try {
+    return openSync(root, OPEN_FOLDER)
+  } catch (cause) {
+    if (systemErrorCode(cause) !== 'ENOTDIR') throw cause
+    throw conflict('file-mount', `${base} is a file of the host: copy ${root} there, or start the container`, { cause })
+  }
+}
+
+async function withView<T>({ view }: InContainer, work: (folder: string) => Promise<T>): Promise<T> {
+  using opened = new DisposableStack()
+  return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
+}
+
+export function statArchive(request: CopyRequest & InContainer, streams: JobStreams) {
+  const options = { ...streams, subject: request.containerId }
+  return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
+}
+
+export function getArchive(request: CopyRequest & InContainer, streams: JobStreams) {
+  const options = { ...streams, subject: request.containerId }
+  return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
+}
+
+export function putArchive(request: PutRequest & InContainer, streams: JobStreams) {
+  const options = { ...streams, subject: request.containerId }
+  return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))
+}
