@@ -2,6 +2,7 @@
 import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
 import { systemClock } from '../shared/base/clock.ts'
+import { libc } from '../shared/base/libc.ts'
 import { createLogger, type Logger } from '../shared/base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
 import type { Configuration } from './config/configuration.ts'
@@ -18,6 +19,7 @@ import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
  * `--shutdown-timeout` is added for stopping the containers, and some time for a load balancer and replicated volumes.
  */
 const STOP_DEADLINE_MS = 4_500
+const PR_SET_DUMPABLE = 4
 
 async function main(): Promise<void> {
   const { configuration, validate } = readCommandLine(
@@ -29,6 +31,8 @@ async function main(): Promise<void> {
     return
   }
   if (process.getuid?.() !== 0) throw new Error('essaimd needs root: it creates namespaces, mounts and network devices')
+  // A core dump would put secrets on the disk. Unlike a limit, this setting is not inherited by containers.
+  libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
   const logger = createLogger({ level: configuration.logLevel })
   for (const warning of configuration.warnings) logger.warn({}, warning)
   applyProxies(configuration.proxies, logger)

@@ -68,6 +68,8 @@ export interface Ended {
 }
 
 export interface StartOptions {
+  /** The folder of another build. */
+  readonly dist?: string
   readonly env?: NodeJS.ProcessEnv
   readonly flags?: readonly string[]
   /** File descriptors from 3 on, as systemd passes sockets. */
@@ -123,7 +125,7 @@ export class Daemon {
   }
 
   /** Starts the daemon without waiting until it is ready. */
-  spawn({ env = {}, flags = [], passed = [] }: StartOptions = {}): ChildProcess {
+  spawn({ env = {}, flags = [], passed = [], dist = DIST }: StartOptions = {}): ChildProcess {
     const host = [...this.#flags, ...flags].some((flag) => flag === '--host') ? [] : ['--host', `unix://${this.socket}`]
     const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', ...passed]
     // LISTEN_PID is the shell's pid, which the daemon inherits by exec.
@@ -135,12 +137,12 @@ export class Daemon {
         `${listen}exec nsenter --net=/run/netns/${this.#machine.name} "$@"`,
         'sh',
         process.execPath,
-        join(DIST, 'essaimd.js'),
+        join(dist, 'essaimd.js'),
         ...this.ownFlags,
         ...host,
         ...flags,
       ],
-      { stdio, env: { ...process.env, NODE_COMPILE_CACHE: join(DIST, 'compile-cache'), ...env } },
+      { stdio, env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache'), ...env } },
     )
     this.#stderr = ''
     child.stderr?.on('data', (chunk: Buffer) => (this.#stderr += chunk.toString()))

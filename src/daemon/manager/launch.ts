@@ -3,8 +3,11 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { closeSync, openSync, readFileSync, renameSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { systemErrorCode } from '../../shared/base/errors.ts'
+import { runProgramSync } from '../../shared/base/program.ts'
 import { programFile } from '../paths.ts'
+import type { ManagerConfiguration } from './configuration.ts'
 
 const PROGRAM = programFile('manager.js', 'manager/process.ts')
 
@@ -26,6 +29,11 @@ const MAX_LOG_BYTES = 16 * 1024 * 1024
  * compiles, because the compile cache from the build is shared with essaimd, which has other flags.
  */
 export const MANAGER_NODE_FLAGS = ['--max-semi-space-size=16', '--v8-pool-size=1']
+
+/** Tests Node, the program, the folder of the socket and that of the state. */
+const REACHES_FILES = '[ -x "$1" ] && [ -r "$2" ] && [ -w "$3" ] && [ -z "$(find "$4/" ! -uid 0 -print -quit 2>&1)" ]'
+const PROBE_TIMEOUT_MS = 30_000
+const FIRST_OPEN_PORT = 1_024
 
 /** Exit code of the process if another manager process uses the same folder. */
 export const EXIT_FOLDER_TAKEN = 11
@@ -55,6 +63,8 @@ export function launchManager(options: LaunchOptions): ChildProcess {
         '--no-fork',
         `--conflict-exit-code=${String(EXIT_FOLDER_TAKEN)}`,
         dirname(options.configurationFile),
+        ...['prlimit', formatCoreLimit()],
+        ...['setpriv', ...keepOnly(findNeededCapabilities(options.configurationFile))],
         process.execPath,
         ...MANAGER_NODE_FLAGS,
         PROGRAM,
@@ -71,6 +81,23 @@ export function launchManager(options: LaunchOptions): ChildProcess {
   } finally {
     closeSync(log)
   }
+}
+
+/** Returns the options of setpriv. */
+function keepOnly(capabilities: readonly string[]): readonly string[] {
+  return [`--bounding-set=${['-all', ...capabilities].join(',+')}`, '--inh-caps=-all', '--no-new-privs', '--']
+}
+
+/** Returns none, unless the manager has a privileged port, or files that belong to a user, as in a home folder. */
+function findNeededCapabilities(configurationFile: string): readonly string[] {
+  const { listen, raftPort, stateDir, socketPath } = JSON.parse(readFileSync(configurationFile, 'utf8')) as ManagerConfiguration
+  const paths = [process.execPath, PROGRAM, dirname(socketPath), stateDir]
+  const probe = [...keepOnly([]), 'sh', '-c', REACHES_FILES, 'sh', ...paths]
+  const { exitCode } = runProgramSync('setpriv', probe, { timeoutMs: PROBE_TIMEOUT_MS, anyExitCode: true })
+  return [
+    ...(Math.min(listen.port, raftPort) < FIRST_OPEN_PORT ? ['net_bind_service'] : []),
+    ...(exitCode === 0 ? [] : ['dac_override', 'fowner']),
+  ]
 }
 
 /**

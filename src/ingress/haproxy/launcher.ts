@@ -10,7 +10,8 @@ import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { failedPrecondition, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
+import { failedPrecondition, unlessErrno } from '../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../shared/base/ids.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
 import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
@@ -180,25 +181,28 @@ export class Launcher {
   }
 }
 
+/** An exit code of prlimit. */
+const NO_SUCH_PROGRAM = 127
+
 /**
  * Runs HAProxy until it ends or goes to the background. If it fails, returns its first alert, which is only for people.
  * @throws failed-precondition `haproxy-missing`
  */
 async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): Promise<string | undefined> {
   const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/usr/bin:/bin` }
-  const child = spawn('haproxy', args, { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
+  // Its memory has the keys of all certificates.
+  const child = spawn('prlimit', [formatCoreLimit(), 'haproxy', ...args], { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => (errors = (errors + text).slice(0, ERROR_LIMIT)))
   const late = clock.after(START_TIMEOUT_MS, () => child.kill('SIGKILL'))
   try {
     await once(child, 'close')
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-    throw failedPrecondition('haproxy-missing', 'HAProxy is not installed: run "apt-get install haproxy"')
   } finally {
     late.clear()
   }
   if (child.exitCode === 0) return undefined
+  if (child.exitCode === NO_SUCH_PROGRAM)
+    throw failedPrecondition('haproxy-missing', 'HAProxy is not installed: run "apt-get install haproxy"')
   return /^\[ALERT].*? : (.*)/m.exec(errors)?.[1] ?? 'it has ended without a message'
 }
 

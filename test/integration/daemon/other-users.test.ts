@@ -61,6 +61,12 @@ test('a name that was taken in the network namespace does not keep the manager f
   await made('/swarm/init', { ListenAddr: '192.0.2.1:2377', AdvertiseAddr: '192.0.2.1' })
 })
 
+test('the manager has no capabilities, and writes no core dump', () => {
+  const read = (name: string): string => readFileSync(`/proc/${String(managerPid())}/${name}`, 'utf8')
+  assert.match(read('status'), /^CapPrm:\s+0+\nCapEff:\s+0+\nCapBnd:\s+0+$/m)
+  assert.match(read('limits'), /^Max core file size +[01] +[01] /m)
+})
+
 test('only one manager process can use a folder, and killing it frees the folder', async () => {
   const killed = managerPid()
   assert.ok(killed)
@@ -112,4 +118,13 @@ test('CVE-2021-41091, CVE-2021-41103: other users read and write nothing of a no
   const volume = `${folder}/data/volumes/files/_data`
   await eventually('the container to write', async () => existsSync(`${volume}/file`), TIMEOUT_MS)
   assert.deepEqual(openToOthers(`${folder}/data`), [volume, `${volume}/file`])
+})
+
+test('the manager still starts below a folder that only its owner may enter, such as a home folder', async () => {
+  const killed = managerPid()
+  assert.ok(killed)
+  execFileSync('sh', ['-ec', 'chown 1000:1000 "$0"; chmod 750 "$0"', machine.folder])
+  process.kill(killed, 'SIGKILL')
+  await eventually('a new manager', async () => ![undefined, killed].includes(managerPid()), TIMEOUT_MS)
+  await eventually('its answer', async () => (await daemon.call('GET', '/nodes')).status === 200, TIMEOUT_MS)
 })

@@ -27,7 +27,7 @@ test('routes, tasks, certificates and challenges change in the running process',
   await using node = new TestProxy()
   await node.serve([])
   const { pid } = node
-  assert.match(readFileSync(`/proc/${pid}/status`, 'utf8'), /^Uid:\s+65534\s+65534/m)
+  assert.match(readFileSync(`/proc/${pid}/status`, 'utf8'), /^Uid:\s+65521\s+65521/m)
   assert.equal(statSync(`${node.folder}/http`).mode & 0o777, 0o700)
   for (const addresses of [['127.0.0.2'], ['127.0.0.3', '127.0.0.4'], ['127.0.0.2']]) {
     const certificate = certificateFor('*.app.test')
