@@ -150,7 +150,7 @@ function planFiles(sandbox: Sandbox, descriptors: Descriptors): readonly string[
   const account = rights.kind === 'user' && { '/etc/passwd': `essaim:x:${rights.id}:${rights.id}::/nonexistent:/bin/sh\n` }
   const files = Object.entries({ ...account, ...sandbox.files }).flatMap(([path, content]) => [
     ...['--dir', dirname(path)],
-    ...['--perms', '0555', '--file', descriptors.addContent(Buffer.from(content)), path],
+    ...['--perms', '0555', '--bind-data', descriptors.addContent(Buffer.from(content)), path],
   ])
   const shown = [...(network === true ? listNetworkMounts(env) : []), ...mounts]
   return [...listSystemOptions(), ...files, ...shown.flatMap(toMountOptions)]

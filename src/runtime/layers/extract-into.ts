@@ -106,7 +106,7 @@ class EntryWriter {
 
   async begin(header: TarHeader): Promise<void> {
     await this.#letOthersRun()
-    const parents = namesOf(header.path, header)
+    const parents = splitEntryPath(header.path, header)
     const name = parents.pop()
     // The target folder keeps its attributes, as in Docker.
     if (name === undefined) return
@@ -200,7 +200,7 @@ class EntryWriter {
   }
 
   async #link(parents: readonly string[], name: string, header: TarHeader): Promise<void> {
-    const original = namesOf(header.linkPath, header)
+    const original = splitEntryPath(header.linkPath, header)
     // Removing the target of a hard link to itself would lose the file.
     if (original.join('/') === [...parents, name].join('/')) return
     const originalName = original.pop() ?? '.'
@@ -226,7 +226,7 @@ class EntryWriter {
 }
 
 /** Splits the path or the link of an entry. */
-function namesOf(path: string, header: TarHeader): string[] {
+function splitEntryPath(path: string, header: TarHeader): string[] {
   const names = path.split('/').filter((name) => name !== '' && name !== '.')
   if (names.includes('..')) throw badArchive(header.path, `${toText(path)} leads out of the folder`)
   return names

@@ -19,6 +19,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
+import { runCopyJob } from '../../../src/runtime/copy-jobs/index.ts'
 import { extractInto, folderTar, type ExtractIntoOptions } from '../../../src/runtime/layers/index.ts'
 import { OPEN_FOLDER, openInRoot } from '../../../src/runtime/tree/index.ts'
 import { eventually } from '../../kit/cluster.ts'
@@ -143,8 +144,10 @@ test('an archive that ends within a file is refused, and a signal ends the trans
   writeFileSync(join(root, 'large'), Buffer.alloc(100_000, 1))
   const whole = execFileSync('tar', ['--create', 'large'], { cwd: root })
   await assert.rejects(unpack(Readable.from([whole.subarray(0, 50_000)]), container, '/'), { code: 'bad-archive' })
-  const signal = AbortSignal.abort(new Error('gone'))
-  await assert.rejects(unpack(Readable.from([whole]), container, '/', { signal }), /gone/)
+  const leaving = new AbortController()
+  const upload = new Readable({ read: () => leaving.abort(new Error('gone')) })
+  const request = { target: container, destination: '/', instruction: 'ADD', owner: undefined }
+  await assert.rejects(runCopyJob('unpackIntoImage', request, { upload, signal: leaving.signal }), /gone/)
 })
 
 for (const [kind, swap] of [

@@ -98,7 +98,8 @@ async function createConfinement(address: TargetAddress, target: BackupTarget): 
   const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
   const source = await toOutput('rclone', search)
   // The files of a folder belong to root, and a file server knows no other user of ours.
-  return { rights: READ_FILES, env, files, mounts: [{ source, target: HOST + source, writable: true }] }
+  // rclone does not start without a /dev/null, though it never writes there.
+  return { rights: READ_FILES, env, files: { ...files, '/dev/null': '' }, mounts: [{ source, target: HOST + source, writable: true }] }
 }
 
 /** Secrets are in the environment, because every user can read the arguments of a process. */
