@@ -39,7 +39,8 @@ function editBuild(name: string, edits: Edits): string {
   for (const each of ['node_modules', 'package.json']) symlinkSync(join(PRODUCT, each), join(dist, '..', each))
   const start = new RegExp(`^function (${Object.keys(edits).join('|')})\\d*\\(.*\\) \\{$`, 'gm')
   const edited: string[] = []
-  for (const file of readdirSync(dist).filter((each) => each.endsWith('.js'))) {
+  // The chunks have the code that essaimd shares with its helpers.
+  for (const file of readdirSync(dist).filter((each) => each.startsWith('chunk-'))) {
     const code = readFileSync(join(dist, file), 'utf8').replace(start, (line, found: string) => {
       edited.push(found)
       return `${line} ${edits[found]};`
