@@ -9,6 +9,7 @@ import { after, test } from 'node:test'
 import { libc } from '../../src/shared/base/libc.ts'
 import { asUser, ownFolder, runConfinedToEnd, withSysAdmin, WRITE_FILES, type Sandbox } from '../../src/runtime/confined/index.ts'
 import { unpackLayer } from '../../src/runtime/layers/unpack.ts'
+import { rawTar } from '../kit/raw-tar.ts'
 
 const root = mkdtempSync('/var/lib/essaim-sandbox-')
 after(() => rmSync(root, { recursive: true }))
@@ -66,7 +67,7 @@ for (const kind of ['can', 'cannot'])
       execFileSync('mount', ['-t', 'ramfs', 'none', to])
       t.after(() => execFileSync('umount', ['--lazy', to]))
     }
-    const script = `mkdir dev; mknod -m 666 dev/null c 1 3; ln dev/null twin; mknod -m 670 disk b 259 70000; mkfifo pipe
+    const script = `mkdir dev; mknod -m 666 dev/null c 1 3; mknod -m 670 disk b 259 70000; mkfifo pipe
       chown 6:7 dev/null; for id in 0 65534 197609 2147483647 4294967294; do touch $id; chown $id:$id $id; chmod 6755 $id; done
       find . -exec touch -d 2001-01-01 {} +; tar --format=pax -cf - .`
     const archive = Readable.from([execFileSync('sh', ['-ec', script], { cwd: from })])
@@ -77,3 +78,12 @@ for (const kind of ['can', 'cannot'])
     }
     assert.equal(list(to), list(from))
   })
+
+test('a device keeps its hard links, and a later entry replaces it', async () => {
+  const folder = newFolder()
+  const archive = rawTar({ name: 'a', type: '3' }, { name: 'b', type: '1', link: 'a' }, { name: 'c', type: '3' }, { name: 'c', data: 'x' })
+  await unpackLayer({ archive: Readable.from([archive]), folder, diffId: undefined })
+  assert.ok(statSync(join(folder, 'b')).isCharacterDevice())
+  assert.equal(statSync(join(folder, 'a')).nlink, 2)
+  assert.ok(statSync(join(folder, 'c')).isFile())
+})

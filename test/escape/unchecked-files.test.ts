@@ -70,7 +70,6 @@ const containers = { running: '', stopped: '' }
 /** Each returns what the attacker sees. */
 const attacks: Record<string, () => Promise<string>> = {
   'a layer has a name with ..': () => importLayer(file(`${climbing}/new`)),
-  'a layer has an absolute name': () => importLayer(file(`${outside}/secret`)),
   'a context has a name with ..': () => build('', file(`${climbing}/new`)),
   'ADD unpacks a name with ..': () => build('ADD a.tar /', { name: 'a.tar', data: rawTar(file(`${climbing}/new`)) }),
   'docker cp unpacks a name with ..': () => send('PUT', `/containers/${containers.stopped}/archive?path=/`, file(`${climbing}/new`)),

@@ -42,7 +42,7 @@ export class DeferredDevices {
     const fileType = FILE_TYPES[member.type]
     if (fileType === undefined) return member
     this.#count += 1
-    const linkPath = [this.#mark, fileType | member.mode, member.device, this.#count].join(':')
+    const linkPath = [this.#mark, fileType | member.mode, (member.device ?? 0) >>> 0, this.#count].join(':')
     return { ...member, type: 'symlink', linkPath, device: 0, attributes: [] }
   }
 
