@@ -7,7 +7,14 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
 import { libc } from '../../src/shared/base/libc.ts'
-import { asUser, ownFolder, runConfinedToEnd, withSysAdmin, WRITE_FILES, type Sandbox } from '../../src/runtime/confined/index.ts'
+import {
+  asUser,
+  ownFolder,
+  runConfinedToEnd,
+  withSysAdmin,
+  WRITE_FILES,
+  type SandboxSpec,
+} from '../../src/runtime/confined/index.ts'
 import { unpackLayer } from '../../src/runtime/layers/unpack.ts'
 import { rawTar } from '../kit/raw-tar.ts'
 
@@ -17,7 +24,7 @@ const newFolder = (): string => mkdtempSync(join(root, 'folder-'))
 const { EPERM, ENOSYS, EAFNOSUPPORT } = constants.errno
 const F_SETFD = 2
 
-async function run(sandbox: Omit<Sandbox, 'command'>, script: string): Promise<string> {
+async function run(sandbox: Omit<SandboxSpec, 'command'>, script: string): Promise<string> {
   const command = ['sh', '-c', `exec 2>&1; ${script}`]
   return (await runConfinedToEnd({ ...sandbox, command }, { timeoutMs: 120_000, anyExitCode: true })).stdout
 }
@@ -36,7 +43,13 @@ test("the root that unpacks has no rights on the host's files, even if it reache
 test('no program can mount, create namespaces, or use io_uring or Unix sockets, whatever its capabilities', async () => {
   const [mount, unshare, clone, socket] = process.arch === 'x64' ? [165, 272, 56, 41] : [40, 97, 220, 198]
   const CLONE_NEWUSER = 0x1000_0000
-  const calls = [[mount, 0, 0, 0, 0, 0], [unshare, CLONE_NEWUSER], [clone, CLONE_NEWUSER, 0], [425, 0, 0], [socket, 1, 1, 0]]
+  const calls = [
+    [mount, 0, 0, 0, 0, 0],
+    [unshare, CLONE_NEWUSER],
+    [clone, CLONE_NEWUSER, 0],
+    [425, 0, 0],
+    [socket, 1, 1, 0],
+  ]
   const files = { '/attack': calls.map((call) => `$! = 0; syscall(${call.join()}); print $! + 0, " ";`).join('') }
   using owned = await ownFolder(newFolder(), '/own')
   for (const rights of [asUser('parser'), owned.rights, withSysAdmin(WRITE_FILES)])
@@ -48,13 +61,17 @@ test('a program inherits no open file of essaimd, and changes nothing through /p
   const fd = opened.adopt(openSync(join(newFolder(), 'database'), 'w'), closeSync)
   libc.fcntl(fd, F_SETFD, 'int', 0)
   assert.match(execFileSync('ls', ['-l', '/proc/self/fd/'], { encoding: 'utf8' }), /database/)
-  const output = await run({ rights: WRITE_FILES, proc: true }, 'ls -l /proc/*/fd/; chmod u+r /proc/1/exe /proc/sys/kernel/hostname')
+  const output = await run(
+    { rights: WRITE_FILES, proc: true },
+    'ls -l /proc/*/fd/; chmod u+r /proc/1/exe /proc/sys/kernel/hostname',
+  )
   assert.doesNotMatch(output, /database|\/dev\/null/)
   assert.equal(output.match(/Read-only file system/g)?.length, 2)
 })
 
 test("a program with the network has no capabilities, no core dumps and none of the host's other settings", async () => {
-  const script = 'id -u; grep -h -e CapBnd -e core.file /proc/self/status /proc/self/limits; ls /etc/shadow /etc/ssl/private'
+  const script =
+    'id -u; grep -h -e CapBnd -e core.file /proc/self/status /proc/self/limits; ls /etc/shadow /etc/ssl/private'
   const output = await run({ rights: asUser('git'), network: true }, script)
   assert.match(output, /^65522\nCapBnd:\s+0+\nMax core file size +[01] .*\n.*No such file.*\n.*No such file/)
 })
@@ -81,7 +98,12 @@ for (const kind of ['can', 'cannot'])
 
 test('a device keeps its hard links, and a later entry replaces it', async () => {
   const folder = newFolder()
-  const archive = rawTar({ name: 'a', type: '3' }, { name: 'b', type: '1', link: 'a' }, { name: 'c', type: '3' }, { name: 'c', data: 'x' })
+  const archive = rawTar(
+    { name: 'a', type: '3' },
+    { name: 'b', type: '1', link: 'a' },
+    { name: 'c', type: '3' },
+    { name: 'c', data: 'x' },
+  )
   await unpackLayer({ archive: Readable.from([archive]), folder, diffId: undefined })
   assert.ok(statSync(join(folder, 'b')).isCharacterDevice())
   assert.equal(statSync(join(folder, 'a')).nlink, 2)

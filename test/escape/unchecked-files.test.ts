@@ -72,7 +72,8 @@ const attacks: Record<string, () => Promise<string>> = {
   'a layer has a name with ..': () => importLayer(file(`${climbing}/new`)),
   'a context has a name with ..': () => build('', file(`${climbing}/new`)),
   'ADD unpacks a name with ..': () => build('ADD a.tar /', { name: 'a.tar', data: rawTar(file(`${climbing}/new`)) }),
-  'docker cp unpacks a name with ..': () => send('PUT', `/containers/${containers.stopped}/archive?path=/`, file(`${climbing}/new`)),
+  'docker cp unpacks a name with ..': () =>
+    send('PUT', `/containers/${containers.stopped}/archive?path=/`, file(`${climbing}/new`)),
 }
 for (const [name, target] of Object.entries({ absolute: outside, climbing })) {
   const through = `through the ${name} link`
@@ -120,5 +121,7 @@ function attackBuild(name: string, edits: Edits, isHarmExpected: boolean): void 
     })
 }
 
-describe('without the checks of paths, the host stays unread and unchanged', () => attackBuild('unchecked', WITHOUT_CHECKS, false))
-describe('with a hole in the sandbox too, each attack succeeds', () => attackBuild('open', { ...WITHOUT_CHECKS, ...WITH_HOLE }, true))
+describe('without the checks of paths, the host stays unread and unchanged', () =>
+  attackBuild('unchecked', WITHOUT_CHECKS, false))
+describe('with a hole in the sandbox too, each attack succeeds', () =>
+  attackBuild('open', { ...WITHOUT_CHECKS, ...WITH_HOLE }, true))

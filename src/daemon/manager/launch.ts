@@ -90,7 +90,9 @@ function keepOnly(capabilities: readonly string[]): readonly string[] {
 
 /** Returns none, unless the manager has a privileged port, or files that belong to a user, as in a home folder. */
 function findNeededCapabilities(configurationFile: string): readonly string[] {
-  const { listen, raftPort, stateDir, socketPath } = JSON.parse(readFileSync(configurationFile, 'utf8')) as ManagerConfiguration
+  const { listen, raftPort, stateDir, socketPath } = JSON.parse(
+    readFileSync(configurationFile, 'utf8'),
+  ) as ManagerConfiguration
   const paths = [process.execPath, PROGRAM, dirname(socketPath), stateDir]
   const probe = [...keepOnly([]), 'sh', '-c', REACHES_FILES, 'sh', ...paths]
   const { exitCode } = runProgramSync('setpriv', probe, { timeoutMs: PROBE_TIMEOUT_MS, anyExitCode: true })

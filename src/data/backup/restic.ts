@@ -114,7 +114,10 @@ export class Restic {
     return Number(await this.#run({ args: ['list', '--no-lock', 'blobs'] }, filter)) !== 0
   }
 
-  async #run({ args, mounts = [], rights = asUser('backup'), input, read }: Run, prefix: string[] = []): Promise<string> {
+  async #run(
+    { args, mounts = [], rights = asUser('backup'), input, read }: Run,
+    prefix: string[] = [],
+  ): Promise<string> {
     await using scratch = await this.#workspace.createFolder()
     if (rights.kind === 'user') await chown(scratch.path, rights.id, rights.id)
     using opened = new DisposableStack()

@@ -89,7 +89,11 @@ async function unpackWithTar(
     errorPrefix: `${options.instruction} failed: `,
     signal: options.signal,
   })
-  await copyInto(tree, { folder: staging, isFolder: true, name: '' }, destination, { ...options, keepsOwners: true, chmod: '' })
+  await copyInto(tree, { folder: staging, isFolder: true, name: '' }, destination, {
+    ...options,
+    keepsOwners: true,
+    chmod: '',
+  })
 }
 
 const toJobOptions = ({ scratch, signal }: CopyInstructionOptions) => ({ subject: scratch, signal })

@@ -191,7 +191,11 @@ const NO_SUCH_PROGRAM = 127
 async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): Promise<string | undefined> {
   const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/usr/bin:/bin` }
   // Its memory has the keys of all certificates.
-  const child = spawn('prlimit', [formatCoreLimit(), 'haproxy', ...args], { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
+  const child = spawn('prlimit', [formatCoreLimit(), 'haproxy', ...args], {
+    cwd,
+    env,
+    stdio: ['ignore', 'ignore', 'pipe'],
+  })
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => (errors = (errors + text).slice(0, ERROR_LIMIT)))
   const late = clock.after(START_TIMEOUT_MS, () => child.kill('SIGKILL'))

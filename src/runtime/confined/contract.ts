@@ -36,7 +36,7 @@ export interface SandboxMount {
   readonly writable?: boolean
 }
 
-export interface Sandbox {
+export interface SandboxSpec {
   /** The program and its arguments. */
   readonly command: readonly string[]
   readonly rights: Rights

@@ -5,8 +5,8 @@
 import { closeSync, openSync } from 'node:fs'
 import { systemErrorCode } from '../../shared/base/errors.ts'
 import { OPEN_FOLDER } from '../tree/index.ts'
-import { cloneMount, createUserNamespace, type CloneOptions } from '../userns/kernel.ts'
-import { WRITE_FILES, type Sandbox } from './contract.ts'
+import { cloneMount, createUserNamespace, type MountCloneOptions } from '../userns/kernel.ts'
+import { WRITE_FILES, type SandboxSpec } from './contract.ts'
 
 /** The ids of the host's root, services and people. */
 const HOST_IDS = 0x1_0000
@@ -35,7 +35,7 @@ async function openNamespace(): Promise<number | undefined> {
   return fd
 }
 
-function maybeClone(path: string, options: CloneOptions): number | undefined {
+function maybeClone(path: string, options: MountCloneOptions): number | undefined {
   try {
     return cloneMount(path, { ...options, isInert: true })
   } catch (error) {
@@ -50,7 +50,10 @@ function maybeClone(path: string, options: CloneOptions): number | undefined {
  *
  * @throws the system's error
  */
-export async function ownFolder(source: string, target: string): Promise<Pick<Sandbox, 'rights' | 'mounts'> & Disposable> {
+export async function ownFolder(
+  source: string,
+  target: string,
+): Promise<Pick<SandboxSpec, 'rights' | 'mounts'> & Disposable> {
   const namespaceFd = await openNamespace()
   const folderFd = namespaceFd === undefined ? undefined : maybeClone(source, { namespaceFd })
   if (namespaceFd === undefined || folderFd === undefined)

@@ -9,7 +9,7 @@
  * `Rights` with which the program loses nothing of the data.
  */
 export { asUser, READ_FILES, withSysAdmin, WRITE_FILES } from './contract.ts'
-export type { FileRights, Rights, Sandbox, SandboxMount } from './contract.ts'
+export type { FileRights, Rights, SandboxSpec, SandboxMount } from './contract.ts'
 export { openAlone, ownFolder } from './folders.ts'
 export { prepareSandbox } from './launcher.ts'
 export { NODE_MOUNTS } from './host-files.ts'

@@ -4,7 +4,7 @@ import { dirname } from 'node:path'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
-import { WRITE_FILES, type Sandbox, type SandboxMount } from './contract.ts'
+import { WRITE_FILES, type SandboxSpec, type SandboxMount } from './contract.ts'
 import { listNetworkMounts, listSystemOptions, SYSTEM_PATH } from './host-files.ts'
 import { createFilter } from './seccomp.ts'
 
@@ -24,7 +24,7 @@ const YIELD_MEMORY = ['choom', '-n', '1000', '--']
  *
  * Descriptors 0 to 2 must not be `ignore`: that is the host's /dev/null, whose mode the program could change.
  */
-export interface Launch extends Disposable {
+export interface SandboxLaunch extends Disposable {
   readonly program: string
   readonly args: readonly string[]
   readonly env: NodeJS.ProcessEnv
@@ -50,7 +50,7 @@ class Descriptors extends DisposableStack {
 }
 
 /** @throws the system's error */
-export function prepareSandbox(sandbox: Sandbox): Launch {
+export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
   using descriptors = new Descriptors()
   const { options, prefix } = planRights(sandbox, descriptors)
   const command = [
@@ -78,7 +78,7 @@ export function prepareSandbox(sandbox: Sandbox): Launch {
   }
 }
 
-function planLimits({ rights, maxMemoryBytes }: Sandbox): readonly string[] {
+function planLimits({ rights, maxMemoryBytes }: SandboxSpec): readonly string[] {
   return [
     ...(rights.kind === 'user' ? YIELD_MEMORY : []),
     ...['prlimit', formatCoreLimit()],
@@ -97,7 +97,7 @@ function bwrapWithoutProfile(): readonly string[] {
     : ['bwrap']
 }
 
-function planFilter({ rights }: Sandbox, descriptors: Descriptors): readonly string[] {
+function planFilter({ rights }: SandboxSpec, descriptors: Descriptors): readonly string[] {
   const { arch } = process
   if ((arch !== 'x64' && arch !== 'arm64') || !existsSync(SECCOMP_SETTINGS)) return []
   return ['--seccomp', descriptors.addContent(createFilter(arch, rights.kind === 'mapped-root'))]
@@ -112,7 +112,7 @@ interface RightsPlan {
 
 const PROC = ['--proc', '/proc', '--remount-ro', '/proc']
 
-function planRights({ rights, proc }: Sandbox, descriptors: Descriptors): RightsPlan {
+function planRights({ rights, proc }: SandboxSpec, descriptors: Descriptors): RightsPlan {
   switch (rights.kind) {
     case 'user':
       return {
@@ -129,7 +129,10 @@ function planRights({ rights, proc }: Sandbox, descriptors: Descriptors): Rights
     }
     case 'files':
       // Through /dev, or the /proc/1/exe of bwrap's own first process, a link could lead to a file of the host.
-      return { options: [...keepOnly(rights.capabilities), ...(proc === true ? [...PROC, '--as-pid-1'] : [])], prefix: [] }
+      return {
+        options: [...keepOnly(rights.capabilities), ...(proc === true ? [...PROC, '--as-pid-1'] : [])],
+        prefix: [],
+      }
   }
 }
 
@@ -144,10 +147,12 @@ function limitTo(capabilities: readonly string[]): readonly string[] {
 }
 
 /** bubblewrap mounts everything with `nodev` and `nosuid`. */
-function planFiles(sandbox: Sandbox, descriptors: Descriptors): readonly string[] {
+function planFiles(sandbox: SandboxSpec, descriptors: Descriptors): readonly string[] {
   const { rights, mounts = [], network, env } = sandbox
   // ssh refuses to run as a user without a name.
-  const account = rights.kind === 'user' && { '/etc/passwd': `essaim:x:${rights.id}:${rights.id}::/nonexistent:/bin/sh\n` }
+  const account = rights.kind === 'user' && {
+    '/etc/passwd': `essaim:x:${rights.id}:${rights.id}::/nonexistent:/bin/sh\n`,
+  }
   const files = Object.entries({ ...account, ...sandbox.files }).flatMap(([path, content]) => [
     ...['--dir', dirname(path)],
     ...['--perms', '0555', '--bind-data', descriptors.addContent(Buffer.from(content)), path],

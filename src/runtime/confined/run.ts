@@ -5,14 +5,14 @@ import { failedPrecondition, internalError } from '../../shared/base/errors.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { runProgram, type ProgramResult, type RunProgramOptions } from '../../shared/base/program.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import type { Sandbox } from './contract.ts'
+import type { SandboxSpec } from './contract.ts'
 import { isInstalled } from './host-files.ts'
 import { prepareSandbox } from './launcher.ts'
 
 /** Only the end of a program's error output is kept. */
 const ERROR_TEXT_LENGTH = 1_000
 
-export interface ConfinedRequest extends Sandbox {
+export interface ConfinedRequest extends SandboxSpec {
   /** Gives the program a socket as descriptor 3: a new one, or the one with this descriptor. */
   readonly socket?: true | number
   /** Exit codes that mean success, in addition to 0. */
@@ -62,7 +62,7 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
  * @throws failed-precondition `program-missing`; internal `program-failed`; the signal's reason
  */
 export async function runConfinedToEnd(
-  sandbox: Sandbox,
+  sandbox: SandboxSpec,
   options: Pick<RunProgramOptions, 'timeoutMs' | 'input' | 'signal' | 'anyExitCode'>,
 ): Promise<ProgramResult> {
   checkInstalled(sandbox)
@@ -80,7 +80,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   xz: 'xz-utils',
 }
 
-function checkInstalled({ command }: Sandbox): void {
+function checkInstalled({ command }: SandboxSpec): void {
   const program = ['bwrap', ...command.slice(0, 1)].find((each) => !isInstalled(each))
   if (program === undefined) return
   const message = `${program} is not installed on this node: install the package ${PACKAGES[program] ?? program}`

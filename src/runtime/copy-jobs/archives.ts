@@ -194,21 +194,15 @@ export interface PutRequest extends CopyRequest {
   readonly owner: Owner | undefined
 }
 
-export async function putArchive(
-request: PutRequest & { readonly target: string }, upload: Readable): Promise<void> {
+export async function putArchive(request: PutRequest & { readonly target: string }, upload: Readable): Promise<void> {
   const { path, reference, ids, owner, noOverwriteDirNonDir } = request
   using opened = open(request.target, request)
   try {
     closeSync(openTarget(opened, path, reference))
-    await extractInto(
-      upload,
-      (folder) => opened.links.open(folder, OPEN_FOLDER),
-      toBytes(opened.path),
-      {
-        noOverwriteDirNonDir,
-        owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
-      },
-    )
+    await extractInto(upload, (folder) => opened.links.open(folder, OPEN_FOLDER), toBytes(opened.path), {
+      noOverwriteDirNonDir,
+      owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
+    })
   } catch (error) {
     throw systemErrorCode(error) === 'ENOSPC'
       ? resourceExhausted('no-space', `${messageOf(error)}: no space left on device`, { cause: error })

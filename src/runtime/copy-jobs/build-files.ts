@@ -5,7 +5,20 @@ import type { Readable } from 'node:stream'
 import { invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import { parseMode } from '../../shared/dockerfile/mode.ts'
 import { extractInto } from '../layers/extract-into.ts'
-import { copyAttributes, copyEntry, copyTree, OPEN_FOLDER, openInRoot, openNewFolder, resolveInRoot, statInRoot, toBytes, withRoot, type CopyOptions, type Owner } from '../tree/index.ts'
+import {
+  copyAttributes,
+  copyEntry,
+  copyTree,
+  OPEN_FOLDER,
+  openInRoot,
+  openNewFolder,
+  resolveInRoot,
+  statInRoot,
+  toBytes,
+  withRoot,
+  type CopyOptions,
+  type Owner,
+} from '../tree/index.ts'
 
 interface Instruction {
   /** Its name, for error messages. */
@@ -75,11 +88,7 @@ export async function unpackIntoImage(request: ImageChange, archive: Readable): 
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
-export function openDestination(
-  tree: string,
-  destination: string,
-  options: Instruction,
-): number {
+export function openDestination(tree: string, destination: string, options: Instruction): number {
   try {
     return withRoot(tree, (root) => openNewFolder(root, resolveInRoot(root, destination), options.owner))
   } catch (cause) {
@@ -97,4 +106,3 @@ function failed({ instruction }: Instruction, why: string, cause: unknown): Erro
     ? resourceExhausted('no-space', `${instruction} failed: no space left on device`, { cause })
     : invalidArgument('copy-failed', `${instruction} failed: ${why}`, { cause })
 }
-

@@ -99,7 +99,11 @@ class CopyJob {
   }
 
   /** Returns the job's last report. */
-  async #converse(helper: Helper, name: CopyJobName, request: Request): Promise<Exclude<Report, { kind: 'alive' | 'reading' }>> {
+  async #converse(
+    helper: Helper,
+    name: CopyJobName,
+    request: Request,
+  ): Promise<Exclude<Report, { kind: 'alive' | 'reading' }>> {
     using opened = new DisposableStack()
     const bytes = opened.adopt(sendOrder(helper, name, request), (each) => each.destroy())
     const allRead = new Promise((resolve) => bytes.once('close', resolve))

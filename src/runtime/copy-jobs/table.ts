@@ -8,7 +8,11 @@ import { getArchive, putArchive, statArchive } from './archives.ts'
 import { copyIntoImage, unpackIntoImage } from './build-files.ts'
 
 /** Copies the content of the folder at `path` in the source. */
-async function copyFolder({ source, path, target }: Readonly<Record<'source' | 'path' | 'target', string>>): Promise<void> {
+async function copyFolder({
+  source,
+  path,
+  target,
+}: Readonly<Record<'source' | 'path' | 'target', string>>): Promise<void> {
   using opened = new DisposableStack()
   const from = withRoot(source, (root) => opened.adopt(openInRoot(root, path, OPEN_FOLDER), closeSync))
   await copyTree(from, opened.adopt(openSync(target, OPEN_FOLDER), closeSync))

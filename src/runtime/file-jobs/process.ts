@@ -28,7 +28,10 @@ if (process.connected) {
   // `process.exit` would wait for a thread that hangs.
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
   // The report passes through the main thread and the pool, so it shows that neither they nor a helper hang.
-  systemClock().every(ALIVE_MS, () => void Promise.all([access('/'), awaitHelpers()]).then(() => send({ kind: 'alive' })))
+  systemClock().every(
+    ALIVE_MS,
+    () => void Promise.all([access('/'), awaitHelpers()]).then(() => send({ kind: 'alive' })),
+  )
   const [job] = (await once(process, 'message')) as [FileJobMessage]
   await work(job).catch((error: unknown) => send(toReport(error)))
   process.exit(0)

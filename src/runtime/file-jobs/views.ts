@@ -1,10 +1,9 @@
 /** Opens the folder of a `docker cp`, which may hang, and gives it to the sandbox. */
 import { closeSync, openSync } from 'node:fs'
 import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
-import { runCopyJob, type CopyRequest, type PutRequest } from '../copy-jobs/index.ts'
+import { runCopyJob, type CopyJobOptions, type CopyRequest, type PutRequest } from '../copy-jobs/index.ts'
 import { OPEN_FOLDER, openTop, sharedPathOf } from '../tree/index.ts'
 import { openPart } from '../volume/device-mounts.ts'
-import type { JobStreams } from './table.ts'
 
 /** The part of a container's files that contains a path. */
 export interface FilesView {
@@ -43,17 +42,17 @@ async function withView<T>({ view }: InContainer, work: (folder: string) => Prom
   return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
 }
 
-export function statArchive(request: CopyRequest & InContainer, streams: JobStreams) {
+export function statArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
   const options = { ...streams, subject: request.containerId }
   return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
 }
 
-export function getArchive(request: CopyRequest & InContainer, streams: JobStreams) {
+export function getArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
   const options = { ...streams, subject: request.containerId }
   return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
 }
 
-export function putArchive(request: PutRequest & InContainer, streams: JobStreams) {
+export function putArchive(request: PutRequest & InContainer, streams: CopyJobOptions) {
   const options = { ...streams, subject: request.containerId }
   return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))
 }

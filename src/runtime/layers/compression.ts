@@ -135,7 +135,8 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   child.stdout.pipe(result, { end: false })
   child.ended.then(
     () => result.end(),
-    (error: unknown) => result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${messageOf(error)}`)),
+    (error: unknown) =>
+      result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${messageOf(error)}`)),
   )
   result.once('close', () => closed.abort())
   return result

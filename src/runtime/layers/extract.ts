@@ -11,10 +11,16 @@ import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
-import { failedPrecondition, invalidArgument, messageOf, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  invalidArgument,
+  messageOf,
+  resourceExhausted,
+  systemErrorCode,
+} from '../../shared/base/errors.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { drained } from '../../shared/base/streams.ts'
-import { ownFolder, prepareSandbox, type Sandbox } from '../confined/index.ts'
+import { ownFolder, prepareSandbox, type SandboxSpec } from '../confined/index.ts'
 import { decompress } from './compression.ts'
 import { DeferredDevices } from './devices.ts'
 import { openSocketPair } from './linux/syscalls.ts'
@@ -123,7 +129,7 @@ async function runTar(request: ExtractRequest, rewriter: TarRewriter): Promise<v
   }
 }
 
-function startTar(sandbox: Sandbox): RunningTar {
+function startTar(sandbox: SandboxSpec): RunningTar {
   const { reader, writer } = openSocketPair(QUEUED_BYTES)
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
   try {
@@ -164,7 +170,8 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
-      else if (NOT_STARTED.includes(code ?? 0) || /^(bwrap|nsenter|setpriv): /.test(errorText)) reject(tarMissing(errorText.trim()))
+      else if (NOT_STARTED.includes(code ?? 0) || /^(bwrap|nsenter|setpriv): /.test(errorText))
+        reject(tarMissing(errorText.trim()))
       else {
         const problem = errorText.split('\n').find((line) => line !== '') ?? ''
         reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))

@@ -73,7 +73,7 @@ export function mountWithOwners(source: string, target: string, namespaceFd: num
   }
 }
 
-export interface CloneOptions {
+export interface MountCloneOptions {
   /** Descriptor of a user namespace whose id mapping applies. */
   readonly namespaceFd?: number
   /** Includes the mounts below the source. */
@@ -89,7 +89,10 @@ export interface CloneOptions {
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-export function cloneMount(source: string, { namespaceFd, isRecursive, isReadOnly, isInert }: CloneOptions): number {
+export function cloneMount(
+  source: string,
+  { namespaceFd, isRecursive, isReadOnly, isInert }: MountCloneOptions,
+): number {
   const depth = isRecursive === true ? AT_RECURSIVE : 0
   const tree = libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | depth)
   if (tree < 0) throw systemError('open_tree', source)

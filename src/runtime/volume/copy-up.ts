@@ -90,7 +90,11 @@ async function fill(
     mkdirSync(within(volume, name), 0o700)
     using opened = new DisposableStack()
     const target = opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync)
-    await runCopyJob('copyFolder', { source: rootfs, path: destination, target: sharedPathOf(target) }, { subject: rootfs })
+    await runCopyJob(
+      'copyFolder',
+      { source: rootfs, path: destination, target: sharedPathOf(target) },
+      { subject: rootfs },
+    )
     takeAttributes()
     if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
     renameSync(within(volume, name), within(volume, COMPLETE))

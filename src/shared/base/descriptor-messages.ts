@@ -9,7 +9,7 @@ export const MSG_CMSG_CLOEXEC = 0x4000_0000
 export const HEADER_BYTES = 16
 
 /** One message as struct msghdr on 64-bit machines. The buffers live as long as this object. */
-export class Message {
+export class SocketMessage {
   readonly data: Buffer
   readonly control: Buffer
   readonly header = Buffer.alloc(56)
@@ -48,13 +48,13 @@ export function rightsMessage(fds: readonly number[]): Buffer {
 
 /** Sends copies of the descriptors, without waiting. @throws the system's error */
 export function sendDescriptors(socket: number, fds: readonly number[]): void {
-  const message = new Message(Buffer.alloc(1), rightsMessage(fds))
+  const message = new SocketMessage(Buffer.alloc(1), rightsMessage(fds))
   if (libc.sendmsg(socket, message.header, MSG_DONTWAIT) !== message.data.length) throw systemError('sendmsg')
 }
 
 /** Returns the descriptors of a message that was sent before. @throws the system's error */
 export function receiveDescriptors(socket: number, count: number): readonly number[] {
-  const message = new Message(Buffer.alloc(1), Buffer.alloc(HEADER_BYTES + 4 * count))
+  const message = new SocketMessage(Buffer.alloc(1), Buffer.alloc(HEADER_BYTES + 4 * count))
   if (libc.recvmsg(socket, message.header, MSG_DONTWAIT | MSG_CMSG_CLOEXEC) < 0) throw systemError('recvmsg')
   return message.fds
 }

@@ -64,7 +64,11 @@ export async function runProgram(
   const output = discardOutput ? 'ignore' : 'pipe'
   // On Windows, where only the client runs, this would open a window.
   const detached = process.platform !== 'win32'
-  const child = spawn(program, args, { env, detached, stdio: [input ? 'pipe' : 'ignore', output, output, ...descriptors] })
+  const child = spawn(program, args, {
+    env,
+    detached,
+    stdio: [input ? 'pipe' : 'ignore', output, output, ...descriptors],
+  })
   const tooLong = new AbortController()
   const chunks: Buffer[] = []
   let bytes = 0

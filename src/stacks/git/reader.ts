@@ -21,14 +21,22 @@ const MAX_MEMORY_BYTES = 4 * 2 ** 30
 const MAX_OBJECTS_BYTES = 128 << 20
 
 /** @throws invalid-argument `compose-file`; the signal's reason */
-export async function readProject({ program }: GitComponents, order: ProjectOrder, signal: AbortSignal): Promise<ReadProject> {
+export async function readProject(
+  { program }: GitComponents,
+  order: ProjectOrder,
+  signal: AbortSignal,
+): Promise<ReadProject> {
   const { folder, objectsFile } = order
   writeFileSync(objectsFile, '')
   chownSync(objectsFile, OWN_USERS.git, OWN_USERS.git)
   const sandbox = {
     command: [process.execPath, `--max-old-space-size=${PROJECT_HEAP_MB}`, program],
     rights: chooseRights(),
-    mounts: [...NODE_MOUNTS, { source: folder, target: folder }, { source: objectsFile, target: objectsFile, writable: true }],
+    mounts: [
+      ...NODE_MOUNTS,
+      { source: folder, target: folder },
+      { source: objectsFile, target: objectsFile, writable: true },
+    ],
     proc: true,
     maxMemoryBytes: MAX_MEMORY_BYTES,
     maxFileBytes: MAX_OBJECTS_BYTES,
@@ -51,7 +59,10 @@ function chooseRights(): Rights {
 }
 
 /** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */
-export async function readTrees({ folder, objectsFile }: Pick<ProjectOrder, 'folder' | 'objectsFile'>): Promise<ObjectSource> {
+export async function readTrees({
+  folder,
+  objectsFile,
+}: Pick<ProjectOrder, 'folder' | 'objectsFile'>): Promise<ObjectSource> {
   const objects = deserialize(await readFile(objectsFile)) as LocalObjects
   const trees = new LocalTrees(objects)
   const isOwnFile = (path: string): boolean =>

@@ -27,8 +27,7 @@ const LISTING = z.nullable(z.array(z.object({ name: z.string(), size: z.number()
 
 export async function openTarget(settings: BackupTarget): Promise<Target> {
   const address = parseTargetAddress(settings.url)
-  const server =
-    address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings)
+  const server = address.kind === 'rest' ? connectRestServer(address, settings) : await startRclone(address, settings)
   return new RestTarget(server, settings.url, address.kind === 'rest')
 }
 

@@ -11,12 +11,12 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
-import { asUser, READ_FILES, runConfined, runConfinedToEnd, type Sandbox } from '../../../runtime/confined/index.ts'
+import { asUser, READ_FILES, runConfined, runConfinedToEnd, type SandboxSpec } from '../../../runtime/confined/index.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
 
-type Confinement = Omit<Sandbox, 'command'>
+type Confinement = Omit<SandboxSpec, 'command'>
 
 const OFFLINE: Confinement = { rights: asUser('backup'), env: { HOME: '/nonexistent', RCLONE_CONFIG: '' } }
 const ONLINE: Confinement = { ...OFFLINE, network: true }
@@ -99,7 +99,12 @@ async function createConfinement(address: TargetAddress, target: BackupTarget): 
   const source = await toOutput('rclone', search)
   // The files of a folder belong to root, and a file server knows no other user of ours.
   // rclone does not start without a /dev/null, though it never writes there.
-  return { rights: READ_FILES, env, files: { ...files, '/dev/null': '' }, mounts: [{ source, target: HOST + source, writable: true }] }
+  return {
+    rights: READ_FILES,
+    env,
+    files: { ...files, '/dev/null': '' },
+    mounts: [{ source, target: HOST + source, writable: true }],
+  }
 }
 
 /** Secrets are in the environment, because every user can read the arguments of a process. */
