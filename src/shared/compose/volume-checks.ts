@@ -1,10 +1,12 @@
 /** Finds volumes that keep their data with Docker Compose, but would be empty in a cluster. What runs already stays as it is. */
 import { resolvePath } from '../base/clean-path.ts'
+import { ADDED_VOLUMES_LABEL, formatAddedVolume } from '../base/migration-labels.ts'
 import type { Conversion } from './conversion.ts'
 import { isAbsolute } from './files.ts'
 import { listed } from './merge.ts'
 import { toLongVolume } from './mounts.ts'
 import { nameOf } from './names.ts'
+import type { RunningService } from './running.ts'
 import { parseBool, parseLabels, parseText, tree, type Tree } from './values.ts'
 
 /** The usual places of databases and uploads. Most other anonymous volumes only hide a folder such as `node_modules`. */
@@ -23,16 +25,24 @@ export function checkVolumes(conversion: Conversion, name: string, service: Tree
 /** Compose hands an anonymous volume on to the next container. */
 function checkAnonymous({ running, refuse }: Conversion, name: string, place: string, entry: Tree): void {
   const target = resolvePath('/', parseText(entry['target']) ?? '')
-  const runs = running
-    .get(name)
-    ?.mounts.some(
-      ({ Type, Source, Target }) => Type === 'volume' && !Source && resolvePath('/', String(Target)) === target,
-    )
-  if (runs === true || parseBool(entry['read_only']) === true || !DATA_FOLDER.test(target)) return
+  const current = running.get(name)
+  const runs = current !== undefined && listAnonymousTargets(current).includes(target)
+  if (runs || parseBool(entry['read_only']) === true || !DATA_FOLDER.test(target)) return
   refuse(
     place,
     `a volume without a name is empty again in each new task; name it, as in data:${target}, or remove this line if the files may be lost`,
   )
+}
+
+/** Includes the volumes to which `essaim migrate` has given a name. The managers keep those in each deployment. */
+function listAnonymousTargets({ mounts, labels }: RunningService): readonly string[] {
+  const migrated = labels[ADDED_VOLUMES_LABEL]?.split(',') ?? []
+  return mounts
+    .filter(({ Type }) => Type === 'volume')
+    .filter(
+      ({ Source, Target }) => !Source || migrated.includes(formatAddedVolume(parseText(Source), parseText(Target))),
+    )
+    .map(({ Target }) => resolvePath('/', String(Target)))
 }
 
 function checkNamed({ stack, file, running, refuse, check }: Conversion, place: string, key: string): void {

@@ -238,6 +238,15 @@ describe('a running service keeps its meaning', () => {
     assert.deepEqual(release(text, { running, confirmed: ['web.labels'] }).request, release(text).request)
   })
 
+  test('of a volume without a name, if a migration has named it', () => {
+    const deployOver = (labels: string) => {
+      const named = web(`volumes: ['data:/data']\ndeploy: { labels: [${labels}] }`, 'volumes: { data: {} }')
+      return release(web('volumes: [/data]'), { running: afterSwarm(named) })
+    }
+    assert.deepEqual(deployOver("'essaim.migration.volumes=shop_data:/data'").questions, [])
+    assert.throws(() => deployOver(''), /a volume without a name is empty again/)
+  })
+
   test('of a large number, which may be a password', () => {
     const env = (value: string, input = {}): unknown =>
       at(serviceOf(release(web(`environment: { A: ${value} }`), input)), `${CONTAINER}.Env`)
