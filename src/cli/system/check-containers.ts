@@ -4,17 +4,22 @@ import type { Cli } from '../command.ts'
 
 /** Longer than the daemon's own limit. systemd accepts the connection even for a daemon that never starts. */
 const TIMEOUT_MS = 90_000
+const READ_LOGS = 'see "journalctl -u essaimd" and "dmesg"'
 const ABOUT = { name: 'test container', purpose: 'unpacking an image, and running it with a network' }
 
 /** Returns no finding unless an essaimd with this probe answers on this machine: the checks also run before the installation. */
 export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
   const client = cli.client()
   if (client.endpoint.kind !== 'unix') return []
-  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(TIMEOUT_MS)])
+  const limit = AbortSignal.timeout(TIMEOUT_MS)
+  const signal = AbortSignal.any([cli.signal, limit])
   const reply = await client.call('POST /system/probe', { signal }).catch(() => undefined)
+  if (limit.aborted)
+    return [
+      { ...ABOUT, verdict: 'limited', detail: 'could not be checked: essaimd does not answer', remedy: READ_LOGS },
+    ]
   if (reply === undefined) return []
-  if (reply.Error !== undefined)
-    return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: 'see "journalctl -u essaimd" and "dmesg"' }]
+  if (reply.Error !== undefined) return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: READ_LOGS }]
   return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...judgeNamespaces(reply.UserNamespaceProblem)]
 }
 

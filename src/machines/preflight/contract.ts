@@ -27,7 +27,10 @@ export interface Finding extends Judgement {
   readonly purpose: string
 }
 
-/** Access to the machine for the checks. These functions leave no lasting changes. */
+/**
+ * Access to the machine for the checks. These functions leave no lasting changes. Those that run a program throw
+ * `program-failed` if it hangs or is killed, because that does not show that something is missing.
+ */
 export interface Machine {
   /** Returns the text of a file, or undefined when the file does not exist or cannot be read. */
   read(path: string): string | undefined

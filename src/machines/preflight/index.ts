@@ -5,6 +5,7 @@
  * the feature and what to do. Run the checks as root; a daemon may be running. `essaim system check` shows the
  * findings. The quick start and the installer refuse a machine that is unfit.
  */
+import { messageOf } from '../../shared/base/errors.ts'
 import { BTRFS } from './btrfs.ts'
 import type { Check, Finding, Machine } from './contract.ts'
 import { CONTROL_GROUPS, KERNEL } from './kernel.ts'
@@ -29,8 +30,8 @@ export function examine(machine: Machine, checks = CHECKS): Promise<readonly Fin
           name,
           purpose,
           verdict: 'limited' as const,
-          detail: `could not be checked: ${String(error)}`,
-          remedy: 'run this as root',
+          detail: `could not be checked: ${messageOf(error)}`,
+          remedy: 'run the check again, as root',
         }
       }
     }),

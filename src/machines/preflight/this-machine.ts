@@ -1,14 +1,11 @@
 /** Implements `Machine` for the machine that this process runs on. */
 import { existsSync, readdirSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { messageOf } from '../../shared/base/errors.ts'
+import { hasCode } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import type { Machine } from './contract.ts'
 
-/**
- * A program that does not answer within this time counts as missing. Loading a kernel module can take ten seconds on a
- * busy machine that has just started.
- */
+/** Loading a kernel module can take ten seconds on a busy machine that has just started. */
 const TIMEOUT_MS = 60_000
 /** `modprobe` and other administration programs are not in every user's path. */
 const PATH = `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin`
@@ -19,12 +16,19 @@ interface Result {
   readonly stderr: string
 }
 
-function run(program: string, args: readonly string[]): Promise<Result> {
+async function run(program: string, args: readonly string[]): Promise<Result> {
   const env = { ...process.env, PATH, LC_ALL: 'C' }
-  return runProgram(program, args, { timeoutMs: TIMEOUT_MS, env, anyExitCode: true }).then(
-    ({ exitCode, stdout, stderr }) => ({ ok: exitCode === 0, stdout, stderr: stderr || `exit code ${exitCode}` }),
-    (error: unknown) => ({ ok: false, stdout: '', stderr: messageOf(error) }),
-  )
+  try {
+    const { exitCode, stdout, stderr } = await runProgram(program, args, {
+      timeoutMs: TIMEOUT_MS,
+      env,
+      anyExitCode: true,
+    })
+    return { ok: exitCode === 0, stdout, stderr: stderr || `exit code ${exitCode}` }
+  } catch (error) {
+    if (!hasCode(error, 'program-missing')) throw error
+    return { ok: false, stdout: '', stderr: error.message }
+  }
 }
 
 /**

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { judgeControlGroups, judgeRelease } from '../../../../src/machines/preflight/kernel.ts'
 import { droppingTables, judgeFirewall } from '../../../../src/machines/preflight/firewall.ts'
-import { CHECKS, examine, type Finding } from '../../../../src/machines/preflight/index.ts'
+import { CHECKS, examine, thisMachine, type Finding } from '../../../../src/machines/preflight/index.ts'
 import type { Machine } from '../../../../src/machines/preflight/contract.ts'
 import {
   judgeClock,
@@ -202,6 +202,14 @@ test('a check without its program reports the program as missing, not the module
   assert.deepEqual(findings.get('nftables with NAT'), { verdict: 'unfit', remedy: 'apt-get install nftables' })
   assert.deepEqual(findings.get('VXLAN'), { verdict: 'unfit', remedy: 'apt-get install iproute2' })
   assert.deepEqual(findings.get('ipvlan'), { verdict: 'limited', remedy: 'apt-get install iproute2' })
+})
+
+test('a program that is killed before it answers is not reported as missing', async () => {
+  const checks = CHECKS.filter(({ name }) => name === 'conmon')
+  const [killed] = await examine({ ...thisMachine, ask: () => thisMachine.ask('sh', '-c', 'kill -9 $$') }, checks)
+  assert.equal(killed?.detail, 'could not be checked: sh failed: it was ended by SIGKILL')
+  const [missing] = await examine({ ...thisMachine, ask: () => thisMachine.ask('/no/such/program') }, checks)
+  assert.equal(missing?.detail, 'not found')
 })
 
 test('the report shows what is missing, why it is needed and how to fix it', () => {
