@@ -60,3 +60,11 @@ test('without SSH, a swarm on a public address is not encrypted, and both client
   assert.match(await essaim('swarm init --advertise-addr 198.20.0.1'), warning)
   assert.match((await m1.tryDocker('info')).stderr, warning)
 })
+
+test('the warning ends when all overlays are encrypted, and returns with one that is not', async () => {
+  await m1.api('DELETE', '/networks/ingress')
+  await m1.docker('network', 'create', '--driver', 'overlay', '--opt', 'encrypted', 'vault')
+  assert.doesNotMatch((await m1.tryDocker('info')).stderr, /public addresses/)
+  await m1.docker('network', 'create', '--driver', 'overlay', '--opt', 'encrypted=false', 'plain')
+  assert.match((await m1.tryDocker('info')).stderr, /public addresses/)
+})

@@ -5,6 +5,7 @@ import { LocalManagerService, ManagerPhase, type ManagerMetrics, type ManagerSta
 import { NodeRole, Reachability, type Cluster } from '../../../proto/gen/objects.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
+import { isEncrypted } from '../../overlay/plan/model.ts'
 import type { ManagerSupervisor } from './supervisor.ts'
 import { joinTimeout, type ManagerCounts } from '../node/refusals.ts'
 
@@ -84,6 +85,18 @@ export async function identityOfManager(
 /** Returns the cluster object from the leader. Undefined if the manager does not serve or does not answer in time. */
 export function clusterSeenBy(supervisor: ManagerSupervisor): Promise<Cluster | undefined> {
   return askIfServing(supervisor, (signal) => supervisor.call(ControlService.getCluster, { reference: '' }, signal))
+}
+
+/** Returns whether an overlay is not encrypted. Undefined if the manager does not serve or does not answer in time. */
+export function hasPlainOverlay(supervisor: ManagerSupervisor): Promise<boolean | undefined> {
+  return askIfServing(supervisor, async (signal) => {
+    const { networks } = await supervisor.call(ControlService.listNetworks, { filters: {} }, signal)
+    return networks.some(({ spec }) => {
+      const { name = '', options = {} } = spec?.driver ?? {}
+      const driver = name || 'overlay'
+      return driver === 'overlay' && !isEncrypted({ driver, options })
+    })
+  })
 }
 
 /** Returns undefined if the manager does not serve or does not answer in time. */

@@ -3,7 +3,7 @@ import type { Client } from '@grpc/grpc-js'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
-import { clusterSeenBy, fetchMetrics, untilServing } from '../manager/questions.ts'
+import { clusterSeenBy, fetchMetrics, hasPlainOverlay, untilServing } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { MembershipLoop } from './membership-loop.ts'
 import type { NodeIdentityStore } from './identity-store.ts'
@@ -50,6 +50,11 @@ export class OwnManager {
    */
   cluster(): Promise<Cluster | undefined> {
     return clusterSeenBy(this.#supervisor)
+  }
+
+  /** Returns undefined if this node is not a manager, or nobody answers in time. */
+  hasPlainOverlay(): Promise<boolean | undefined> {
+    return hasPlainOverlay(this.#supervisor)
   }
 
   /** Returns undefined if this node is not a manager, or its manager does not answer in time. */

@@ -179,12 +179,13 @@ export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise
   }
 }
 
-/** Docker's client shows no warning of `swarm init`, so a manager's `docker info` has this one. */
+/** Docker's client shows no warning of `swarm init`, so a manager's `docker info` has it until all overlays are encrypted. */
 export async function encryptionWarnings(swarm: SwarmNode): Promise<readonly string[]> {
   const warnings = warnOfPlainOverlays([swarm.identity()?.dataPathAddress ?? ''])
   if (warnings.length === 0) return []
   const spec = (await swarm.manager.cluster())?.spec
-  return spec === undefined || spec.encryptOverlays === true ? [] : warnings
+  if (spec === undefined || spec.encryptOverlays === true) return []
+  return (await swarm.manager.hasPlainOverlay()) === true ? warnings : []
 }
 
 /** Returns the Swarm header of ping responses: `inactive`, `active/worker`, `active/manager`, `locked`. */
