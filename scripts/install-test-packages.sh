@@ -104,5 +104,8 @@ done
 [ "${1:-}" != vagrant ] || [ -d /usr/share/doc/vagrant-libvirt ] || missing+=(vagrant-libvirt)
 from_this_system "${missing[@]}"
 # test/long has no network either, and boots machines with systemd from this root.
-[ "${1:-}" != long ] || "$(dirname "$0")"/../test/kit/system-root.sh bookworm "${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}" >/dev/null ||
-  echo 'cannot create the root of a Debian system' >&2
+if [ "${1:-}" = long ]; then
+  kit=$(dirname "$0")/../test/kit
+  root=$("$kit/system-root.sh" bookworm "${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}") &&
+    "$kit/system-mirror.sh" "$root" >/dev/null || echo 'cannot create the root of a Debian system' >&2
+fi
