@@ -4,6 +4,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { buildImage } from '../apps/images.ts'
 import { eventually, PRODUCT, ROOT } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
@@ -18,24 +19,63 @@ const FLOATING = '192.0.2.100'
 const VISITOR = '192.0.2.1'
 /** So many requests in a row reach every node and task that is still in use. */
 const ANSWERS_IN_A_ROW = 12
+const WATCHED_MS = 15_000
+const PAUSE_MS = 200
+const ASK_MUTE = "curl --header 'Host: mute.example.test' http://192.0.2.11"
+const CURL_TIMED_OUT = 28
 
 let all: SystemdMachines
 let m1: SystemdMachine, m2: SystemdMachine
 let balancer: ChildProcess | undefined
+let isLongRequestOpen = false
 
 const essaim = (...args: readonly string[]) => all.run(`essaim ${args.map((arg) => `'${arg}'`).join(' ')}`)
 const follow = (heading: string, folder = '.') => all.run(`cd ${folder}; ${commandsOf(PAGE).get(heading)!.join('\n')}`)
 const visit = async (url: string): Promise<string> =>
-  (await all.try(`curl --silent --insecure --max-time 0.5 ${url}`)).stdout
+  (await all.try(`curl --silent --insecure --max-time 10 ${url}`)).stdout
 const holdsAddress = async (machine: SystemdMachine) => (await machine.run('ip address')).includes(FLOATING)
 
-/** Returns the time from which all requests were answered. */
-async function untilServed(address: string): Promise<number> {
-  return eventually(`answers from ${address}`, async () => {
-    const sinceMs = performance.now()
+async function untilServed(address: string): Promise<void> {
+  await eventually(`answers from ${address}`, async () => {
     for (let count = 0; count < ANSWERS_IN_A_ROW; count += 1) assert.equal(await visit(`http://${address}/`), 'v1')
-    return sinceMs
+    return true
   })
+}
+
+/** Sends new visitors at a steady rate, and describes how they were served. */
+async function watchVisitors(address: string): Promise<string> {
+  const begunMs = performance.now()
+  const elapsedMs = () => Math.round(performance.now() - begunMs)
+  const visits = await Promise.all(
+    Array.from({ length: WATCHED_MS / PAUSE_MS }, async (_, index) => {
+      await delay(index * PAUSE_MS)
+      const sentMs = elapsedMs()
+      const isAnswered = (await visit(`http://${address}/`)) === 'v1'
+      return { sentMs, isAnswered, tookMs: elapsedMs() - sentMs }
+    }),
+  )
+  const answered = visits.filter(({ isAnswered }) => isAnswered)
+  return JSON.stringify({
+    address,
+    lost: visits.length - answered.length,
+    firstAnswerAtMs: Math.min(...answered.map(({ sentMs, tookMs }) => sentMs + tookMs)),
+    lastLostAtMs: visits.findLast(({ isAnswered }) => !isAnswered)?.sentMs,
+    lastSlowAtMs: answered.findLast(({ tookMs }) => tookMs > 1_000)?.sentMs,
+    slowestMs: Math.max(...answered.map(({ tookMs }) => tookMs)),
+  })
+}
+
+/** Leaves a request open that enters at m1, and that a task on m2 has read and never answers. */
+async function openLongRequest(): Promise<void> {
+  await all.run(`essaim service create --quiet --name mute --constraint node.hostname==m2 \
+    --label 'traefik.http.routers.mute.rule=Host("mute.example.test")' \
+    --label traefik.http.services.mute.loadbalancer.server.port=80 \
+    web:1 /busybox nc -ll -p 80 -e /bin/sh -c '/busybox cat >>/requests; exit'`)
+  await eventually('the route', async () => (await all.try(`${ASK_MUTE} --max-time 1`)).status === CURL_TIMED_OUT)
+  void all.try(`${ASK_MUTE}/long`).then(() => (isLongRequestOpen = false))
+  isLongRequestOpen = true
+  const read = 'essaim exec $(essaim ps --quiet --filter name=mute) /busybox cat /requests'
+  await eventually('the request', async () => (await m2.run(read)).includes('GET /long'))
 }
 
 async function createService(): Promise<void> {
@@ -91,7 +131,6 @@ test('one node has the floating address, and gives it up when its keepalived sto
   // Tests have no mirror.
   all.write('floating/Dockerfile', 'FROM keepalived:2\n')
   await follow('Use a floating address', 'floating')
-  console.log(await essaim('service', 'logs', 'floating_keepalived'))
   await untilServed(FLOATING)
   const holders = (await holdsAddress(m1)) ? [m1] : [m2, m1]
   for (const holder of holders) {
@@ -104,14 +143,19 @@ test('one node has the floating address, and gives it up when its keepalived sto
   await untilServed(FLOATING)
 })
 
-test('after a power cut, visitors are served again in both ways', async (t) => {
+test('after a power cut, visitors are served again in both ways, and requests to the lost tasks end', async (t) => {
   await essaim('service', 'scale', 'web=3')
   assert.notEqual(await m2.run('essaim ps --quiet --filter name=web'), '')
   assert.ok(await holdsAddress(m2))
+  await openLongRequest()
   // Otherwise the kernel would tell the peers that the connections have ended.
   await m2.run('ip link set eth0 down')
   const cutMs = performance.now()
-  const measure = async (address: string) =>
-    t.diagnostic(`${address} serves all requests after ${Math.round((await untilServed(address)) - cutMs)} ms`)
-  await Promise.all([m2.powerOff(), measure(BALANCER), measure(FLOATING)])
+  assert.ok(isLongRequestOpen)
+  const [, ...reports] = await Promise.all([m2.powerOff(), watchVisitors(BALANCER), watchVisitors(FLOATING)])
+  for (const report of reports) t.diagnostic(report)
+  await untilServed(BALANCER)
+  await untilServed(FLOATING)
+  await eventually('the end of the open request', () => Promise.resolve(!isLongRequestOpen))
+  t.diagnostic(`the open request has ended within ${Math.round(performance.now() - cutMs)} ms`)
 })
