@@ -36,6 +36,16 @@ start_service() {
     eventually ip netns exec outside timeout 30 busybox wget -qO- http://192.0.2.11:8080/
 }
 
+deploy_stack() {
+  cat >/srv/app/compose.yaml <<END
+services:
+  web: { build: ., command: httpd -f -p 80 -h /counter, ports: ['8081:80'], volumes: ['data:/data'] }
+volumes: { data: {} }
+END
+  essaim stack deploy --compose-file /srv/app/compose.yaml shop &&
+    eventually ip netns exec outside timeout 30 busybox wget -qO- http://192.0.2.11:8081/
+}
+
 signal_child='cat /proc/self/attr/current; sleep 999 >/dev/null 2>&1 & kill $! && wait $!; echo status $?'
 
 echo "$(uname -rm), $(crun --version | head -n 1)"
@@ -59,6 +69,10 @@ check 'it stops gracefully' 143 sh -c 'docker stop --time 120 idle && docker wai
 check 'system check starts a container' 'has run' essaim system check
 check 'a service answers on its published port' 'visit [0-9]' start_service
 check 'its volume has the data' UTC docker run --rm --volume visits:/data:ro app cat /data/visits
+check 'a stack is built, and answers' 'visit [0-9]' deploy_stack
+task=$(docker ps --quiet --filter name=shop_web)
+check "its root is not the host's" '^ *0 +[1-9]' docker exec "$task" cat /proc/self/uid_map
+check 'a file is copied out of it' built sh -c "docker cp $task:/file - | tar -xO"
 
 if [ $failures = 0 ]; then
   echo 'all checks have passed'
