@@ -1,9 +1,27 @@
-/** Tells the user where a service of a contained stack is not as the others, or not as its file suggests. */
-import type { ReleaseService, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { findHostUse, findTaskContainment, nameOf, namesHostGateway } from '../../../shared/access/index.ts'
+/** The parts of a plan that depend on whether its stack is contained. */
+import type { ReleaseService, Service, ServiceSpec, TaskSpec } from '../../../../proto/gen/objects.ts'
+import {
+  findHostUse,
+  findTaskContainment,
+  isContained,
+  nameOf,
+  namesHostGateway,
+} from '../../../shared/access/index.ts'
+import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 
-/** Leaves out what was true before the release, so that a daily deployment does not repeat it. */
+/** Outside contained stacks, a new `userns_mode` is ignored, as by Docker's client. It would only replace the tasks. */
+export function withoutNeedlessUserns(
+  { view, stack }: { readonly view: ReadView; readonly stack: string },
+  task: TaskSpec,
+  current: Service | undefined,
+): TaskSpec {
+  if (task.runtime?.$case !== 'container' || task.runtime.value.usernsMode === undefined) return task
+  if (isContained(view, stack) || containerOf(current?.spec)?.usernsMode !== undefined) return task
+  return { ...task, runtime: { $case: 'container', value: { ...task.runtime.value, usernsMode: undefined } } }
+}
+
+/** Names the exceptions. Leaves out what was true before the release, so that a daily deployment does not repeat it. */
 export function listContainmentWarnings(
   view: ReadView,
   existing: readonly Service[],

@@ -27,6 +27,7 @@ import { isDeployment } from './data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from './observe.ts'
 import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
+import { withoutNeedlessUserns } from './plan-containment.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
 import { findService, listReleases, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
@@ -220,7 +221,7 @@ function tryOne(draft: Draft, sent: Wanted, { networks, images }: Facts): Outcom
   const { view, stack } = draft.writer
   const current = findService(view, stack, sent.name)
   const task = sent.spec.task && {
-    ...sent.spec.task,
+    ...withoutNeedlessUserns(draft.writer, sent.spec.task, current),
     networks: sent.spec.task.networks.map((config) => keepWithoutShortName(draft, config, current)),
     forceUpdate: current?.spec?.task?.forceUpdate ?? 0,
   }
