@@ -162,6 +162,7 @@ test("a cluster returns to the time of a volume's first backup, and still lists 
   assert.doesNotMatch(await fresh.docker('service', 'ls'), /staging/)
   // The second run has no options, and must remember the time.
   const report = await shell(fresh, 'essaim backup restore --cluster || true')
+  assert.match(report, /essaim backup resume/, 'git and schedules wait')
   assert.ok(report.includes(`Restored volume shop_files on new, as of ${Backups[0]!.Time}`), report)
   assert.deepEqual((await backupsOf(fresh, 'shop_files')).Backups, Backups)
   await shell(fresh, 'essaim backup restore shop_files')

@@ -28,6 +28,7 @@
 export type * from './contract.ts'
 export { batch } from './batch.ts'
 export { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from './limits.ts'
+export { framed, unframed } from './frames.ts'
 export { objectsIn } from './restore.ts'
 export { createStore } from './store.ts'
 export { concernedNodes, volumeKeys } from './kinds.ts'

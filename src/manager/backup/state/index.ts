@@ -14,7 +14,7 @@ import type { Random } from '../../../shared/base/random.ts'
 import type { Member } from '../../raft/contract.ts'
 import { openNodeDisk, type Disk } from '../../raft/log/index.ts'
 import { SnapshotWriter } from '../../raft/log/snapshot-file.ts'
-import { objectsIn } from '../../store/index.ts'
+import { framed, objectsIn, unframed } from '../../store/index.ts'
 import { backupKeyBytes, openBackup, type OpenedBackup } from './format.ts'
 
 export { backupKeyBytes, openBackup, sealBackup, type BackupMeta } from './format.ts'
@@ -46,16 +46,16 @@ export async function writeRestoredLog(
   { dir, ...place }: { readonly dir: string; readonly key: Uint8Array; readonly self: Member },
   backup: OpenedBackup,
 ): Promise<void> {
-  const chunks = pauseAutomation(backup.chunks)
+  const chunks = framed(pauseAutomation(unframed(backup.chunks)))
   await writeRestoredSnapshot(components, { ...place, disk: await openNodeDisk(dir) }, { ...backup, chunks })
 }
 
 /** Sets the pause in the snapshot itself. A later transaction would come too late for the loops, or never after a crash. */
-async function* pauseAutomation(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  for await (const chunk of chunks) {
-    const { featureLevel, actions } = StoreTransaction.decode(chunk)
+async function* pauseAutomation(transactions: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  for await (const encoded of transactions) {
+    const { featureLevel, actions } = StoreTransaction.decode(encoded)
     const hasCluster = actions.some(({ target }) => target?.$case === 'cluster')
-    yield hasCluster ? StoreTransaction.encode({ featureLevel, actions: actions.map(withPause) }).finish() : chunk
+    yield hasCluster ? StoreTransaction.encode({ featureLevel, actions: actions.map(withPause) }).finish() : encoded
   }
 }
 
