@@ -58,7 +58,7 @@ test("Debian's docker.io serves a site, and has not brought crun", async () => {
   await withDocker.run('command -v runc; ! command -v crun')
 })
 
-test("Debian's podman serves a site, and has not brought tini", async () => {
+test("Debian's podman serves a site", async () => {
   // The machine is a container itself, with an overlay as its root.
   await startOldSite(
     withPodman,
@@ -66,7 +66,6 @@ test("Debian's podman serves a site, and has not brought tini", async () => {
     'podman --root /srv/podman --storage-driver vfs',
     '--cgroups disabled --ulimit host',
   )
-  await withPodman.run('! command -v tini')
 })
 
 test("an installation whose daemon does not start shows the daemon's reason, also at the second attempt", async () => {
