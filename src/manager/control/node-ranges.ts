@@ -44,7 +44,11 @@ function listBorrowedAddresses(view: ReadView): readonly Address[] {
 
 function listNodeAddresses(view: ReadView): readonly Address[] {
   return [...view.list('node')]
-    .flatMap(({ status, description }) => [status?.address ?? '', description?.dataPathAddress ?? ''])
+    .flatMap(({ status, description }) => [
+      status?.address ?? '',
+      description?.dataPathAddress ?? '',
+      ...(description?.addresses?.values ?? []),
+    ])
     .filter((text) => ipaddr.isValid(text))
     .map((text) => ipaddr.process(text))
     .filter((address) => address.range() !== 'loopback')

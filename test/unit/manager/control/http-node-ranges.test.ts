@@ -36,8 +36,10 @@ test('the PROXY protocol is accepted only from single addresses that are no node
   assert.deepEqual(settings?.proxyProtocolFrom, ['203.0.113.7', '2001:db8::1'])
   await scene.write((view) => {
     const node = view.get('node', scene.cluster.workers[0]!.nodeId)!
-    view.update('node', { ...node, status: { ...node.status!, address: '203.0.113.7' } })
+    const description = { ...node.description!, addresses: { values: ['10.9.0.2'] } }
+    view.update('node', { ...node, description, status: { ...node.status!, address: '203.0.113.7' } })
   })
+  await assert.rejects(update(['10.9.0.2']), /must not name a node/)
   assert.match((await update()).warnings.join(), /names a node/)
   for (const text of ['203.0.113.7', '::ffff:203.0.113.7', '127.0.0.1', '::', '10.0.0.0/24', 'fe80::1%eth0', 'lb', '1'])
     await assert.rejects(update([text]), /ProxyProtocolFrom must/, text)
