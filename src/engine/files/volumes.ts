@@ -209,7 +209,6 @@ async function sourceOf(
       copies,
       isReadOnly: !mount.rw,
       place,
-      ids: container.progress.remapped,
     })
   if (subpath !== undefined) return await partOf(place(path), subpath)
   return { source: place(path), isFolder: true, unmapped: path }

@@ -104,13 +104,14 @@ export function ownerOnHost({ uid, gid }: Owner, { uids, gids }: IdRanges): Owne
   return { uid: hostId(uid, uids), gid: hostId(gid, gids) }
 }
 
-const ADVICE = 'use a lower id, or let an admin set "userns_mode: host" or --userns=host'
+/** What to do about an id that a user namespace does not have. */
+export const HIGH_ID_ADVICE = 'use a lower id, or let an admin set "userns_mode: host" or --userns=host'
 
 function hostId(id: number, { first, count }: IdRange): number {
   if (id >= count)
     throw invalidArgument(
       'id-not-mapped',
-      `Container ID ${id} cannot be mapped to a host ID: the user namespace has the ids 0 to ${count - 1}; ` + ADVICE,
+      `Container ID ${id} cannot be mapped to a host ID: the user namespace has the ids 0 to ${count - 1}; ${HIGH_ID_ADVICE}`,
     )
   return first + id
 }

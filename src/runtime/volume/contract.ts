@@ -5,7 +5,6 @@
  * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
  * `mount`). This is harmless when the volume is still mounted.
  */
-import type { IdRanges } from '../userns/subordinate-ids.ts'
 import type { FolderSurvey } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
@@ -33,8 +32,6 @@ export interface CopyUpRequest {
   readonly isReadOnly?: boolean
   /** Converts the volume's path to the one with remapped file owners, as `rootfs` has them. */
   readonly place?: (path: string) => string
-  /** The host ids that those owners have. Undefined without a user namespace. */
-  readonly ids?: IdRanges | undefined
 }
 
 /** A volume as its plugin describes it. */

@@ -26,6 +26,7 @@ import {
   within,
   withRoot,
 } from '../tree/index.ts'
+import { HIGH_ID_ADVICE } from '../userns/subordinate-ids.ts'
 
 /** A random text follows, because two nodes may fill a volume on a file server at the same time. */
 const INCOMPLETE = '.essaim-incomplete-'
@@ -67,12 +68,18 @@ export async function copyUp(options: {
   } catch (cause) {
     throw internalError(
       'copy-up-failed',
-      `cannot copy the image's content at ${options.destination} into the volume: ${messageOf(cause)}`,
+      `cannot copy the image's content at ${options.destination} into the volume: ${explainCopyError(cause)}`,
       { cause },
     )
   } finally {
     closeSync(source)
   }
+}
+
+function explainCopyError(cause: unknown): string {
+  return systemErrorCode(cause) === 'EOVERFLOW'
+    ? `the id of a file's owner is too high for the user namespace; ${HIGH_ID_ADVICE}`
+    : messageOf(cause)
 }
 
 async function fill(
