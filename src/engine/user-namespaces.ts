@@ -32,6 +32,18 @@ export function grantNamespace(
   return undefined
 }
 
+/** Leaves out, with a warning, the sysctls that this kernel does not have in a user namespace. */
+export function withoutHiddenSysctls(
+  { userNamespaces, options }: EngineContext,
+  container: Container,
+  sysctls: Readonly<Record<string, string>>,
+): Readonly<Record<string, string>> {
+  const hidden = userNamespaces.hiddenSysctls.filter((name) => name in sysctls)
+  if (hidden.length === 0 || container.progress.remapped === undefined) return sysctls
+  options.logger.warn({ container: container.id, hidden }, 'this kernel cannot set the sysctl in a user namespace')
+  return Object.fromEntries(Object.entries(sysctls).filter(([name]) => !hidden.includes(name)))
+}
+
 export function listNamespaceUsers(containers: readonly Container[]): readonly NamespaceUser[] {
   return containers.flatMap(({ facts: { userNamespace: stack }, progress, running }) =>
     stack === undefined ? [] : { stack, ids: running ? progress.remapped?.uids : undefined },

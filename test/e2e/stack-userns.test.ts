@@ -21,7 +21,7 @@ services:
     healthcheck: { test: 'wget -qO- 127.0.0.1/file', interval: 200ms, retries: 50 }
     stop_grace_period: 100ms
     read_only: true
-    sysctls: { net.core.somaxconn: 777 }
+    sysctls: { net.core.somaxconn: 1024, net.ipv4.tcp_keepalive_time: 777 }
     ulimits: { nofile: 2000 }
     ports: ['80']
     tmpfs: [/scratch]
@@ -111,7 +111,7 @@ for (const stack of ['crun', 'runc']) {
 
   test(`with ${stack}, a container has its settings, and no more rights than before`, async () => {
     const memory = 'cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes'
-    const settings = `cat /proc/sys/net/core/somaxconn >/dev/stdout; ulimit -n; ${memory}`
+    const settings = `cat /proc/sys/net/ipv4/tcp_keepalive_time >/dev/stdout; ulimit -n; ${memory}`
     assert.equal(await inside(stack, settings), `777\n2000\n${64 << 20}`)
     assert.match(await inside(stack, 'echo /sys/class/net/*'), /^(\S+\/eth\d )+\S+\/lo$/)
     for (const path of ['/new', '/reader/new', '/settings', '/run/secrets/token'])

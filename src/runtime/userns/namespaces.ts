@@ -44,6 +44,7 @@ export class UserNamespaces {
   readonly #stacks = new Map<string, StackNamespace>()
   #shared: Remapping | undefined
   #problem = ''
+  #hiddenSysctls: readonly string[] = []
 
   constructor(options: UserNamespacesOptions) {
     this.#options = options
@@ -52,6 +53,11 @@ export class UserNamespaces {
   /** Why stacks get no namespaces on this node, or ''. Only `start` decides that, so that no task can cause it. */
   get problem(): string {
     return this.#problem
+  }
+
+  /** See `ProbeResult`. */
+  get hiddenSysctls(): readonly string[] {
+    return this.#hiddenSysctls
   }
 
   /** @throws failed-precondition `cannot-remap` if `--userns-remap` does not work */
@@ -63,7 +69,7 @@ export class UserNamespaces {
       using opened = new DisposableStack()
       const remapping = await Remapping.open(this.#options, forUsersAndGroups(chooseStackIds('', readDelegatedIds())))
       opened.defer(() => remapping.close())
-      await probeRemapping(remapping, this.#options)
+      this.#hiddenSysctls = (await probeRemapping(remapping, this.#options)).hiddenSysctls
     } catch (error) {
       this.#problem = messageOf(error).replace(/\.?\n[^]*/, '')
     }

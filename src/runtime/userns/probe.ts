@@ -11,6 +11,16 @@ const DATA_FOLDERS = ['overlay2', 'volumes']
 const NAME = 'trial'
 const TIMEOUT_MS = 60_000
 
+/** Linux 6.1 has it only in networks that the host's user namespace owns. Its default, 4096, is above the usual settings. */
+const BACKLOG_SYSCTL = 'net.core.somaxconn'
+/** Inside another container, the kernel refuses a new /proc or /sys if parts of the present one are hidden. */
+const SCRIPT = 'mount --no-mtab --read-only --types sysfs sysfs "$0" && echo /proc/sys/net/core/*'
+
+export interface ProbeResult {
+  /** Containers in a user namespace cannot set these, and work without them. */
+  readonly hiddenSysctls: readonly string[]
+}
+
 /**
  * Writes nothing to the data root. Otherwise a task that fills the disk could turn user namespaces off.
  *
@@ -19,15 +29,16 @@ const TIMEOUT_MS = 60_000
 export async function probeRemapping(
   remapping: Remapping,
   { dataRoot, execRoot }: { readonly dataRoot: string; readonly execRoot: string },
-): Promise<void> {
+): Promise<ProbeResult> {
   removeReachableRoot(execRoot, NAME)
   try {
     tryOverlay(remapping, dataRoot, execRoot)
     const { path } = createReachableRoot(execRoot, NAME, remapping.gids.first)
-    // Inside another container, the kernel refuses a new /proc or /sys if parts of the present one are hidden.
     const unshare = ['unshare', '--net', '--pid', '--fork', '--mount-proc']
-    const mount = ['mount', '--no-mtab', '--read-only', '--types', 'sysfs', 'sysfs', path]
-    await runProgram('nsenter', [`--user=${remapping.namespacePath}`, ...unshare, ...mount], { timeoutMs: TIMEOUT_MS })
+    const args = [`--user=${remapping.namespacePath}`, ...unshare, 'sh', '-c', SCRIPT, path]
+    const { stdout } = await runProgram('nsenter', args, { timeoutMs: TIMEOUT_MS })
+    const sysctls = stdout.trim().split(' ')
+    return { hiddenSysctls: sysctls.includes('/proc/sys/net/core/somaxconn') ? [] : [BACKLOG_SYSCTL] }
   } finally {
     removeReachableRoot(execRoot, NAME)
   }
