@@ -8,6 +8,8 @@ import { untilAborted } from '../shared/base/lifecycle.ts'
 import type { ContainerEngine } from './contract.ts'
 
 const IMAGE = 'essaim.invalid/probe:1'
+/** The container starts as those of contained stacks do. No real stack has this name. */
+const STACK = '(probe)'
 /** A probe takes under a second. One that hangs counts as failed. */
 const TIMEOUT_MS = 60_000
 
@@ -41,7 +43,8 @@ async function probe({ engine, images, plane }: StartProbeComponents, signal: Ab
 
 async function runContainer(engine: ContainerEngine, network: string, signal: AbortSignal): Promise<void> {
   const HostConfig = { NetworkMode: network, LogConfig: { Type: 'none', Config: {} } }
-  const { id } = await engine.create({ request: { Image: IMAGE, Cmd: ['true'], HostConfig }, temporary: true })
+  const request = { Image: IMAGE, Cmd: ['true'], HostConfig }
+  const { id } = await engine.create({ request, temporary: true, userNamespace: STACK })
   try {
     await engine.startContainer(id)
     const { exitCode } = await engine.wait(id, 'not-running', signal)

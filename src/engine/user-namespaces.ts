@@ -7,6 +7,8 @@ import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
 import type { MountRecord } from './record.ts'
 
+const PING_GROUPS = 'net.ipv4.ping_group_range'
+
 /** Returns whether a volume can be any folder of the host, or a share on another machine. */
 export function leadsOutside(driver: string | undefined, options: Volume['Options'] | undefined): boolean {
   return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
@@ -32,16 +34,23 @@ export function grantNamespace(
   return undefined
 }
 
-/** Leaves out, with a warning, the sysctls that this kernel does not have in a user namespace. */
-export function withoutHiddenSysctls(
+/** Adapts sysctls to a container's user namespace. Leaves out, with a warning, those that this kernel hides there. */
+export function adaptSysctls(
   { userNamespaces, options }: EngineContext,
-  container: Container,
+  { id, progress: { remapped } }: Container,
   sysctls: Readonly<Record<string, string>>,
 ): Readonly<Record<string, string>> {
-  const hidden = userNamespaces.hiddenSysctls.filter((name) => name in sysctls)
-  if (hidden.length === 0 || container.progress.remapped === undefined) return sysctls
-  options.logger.warn({ container: container.id, hidden }, 'this kernel cannot set the sysctl in a user namespace')
-  return Object.fromEntries(Object.entries(sysctls).filter(([name]) => !hidden.includes(name)))
+  if (remapped === undefined) return sysctls
+  const adapted = new Map(Object.entries(sysctls))
+  for (const sysctl of userNamespaces.hiddenSysctls) {
+    if (adapted.delete(sysctl))
+      options.logger.warn({ container: id, sysctl }, 'this kernel cannot set the sysctl in a user namespace')
+  }
+  // The kernel refuses a range with groups that the namespace does not have.
+  const limit = (gid: string): string => String(Math.min(Number(gid), remapped.gids.count - 1))
+  const pingGroups = adapted.get(PING_GROUPS)
+  if (pingGroups !== undefined) adapted.set(PING_GROUPS, pingGroups.replaceAll(/\d+/g, limit))
+  return Object.fromEntries(adapted)
 }
 
 export function listNamespaceUsers(containers: readonly Container[]): readonly NamespaceUser[] {

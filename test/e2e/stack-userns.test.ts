@@ -21,7 +21,7 @@ services:
     healthcheck: { test: 'wget -qO- 127.0.0.1/file', interval: 200ms, retries: 50 }
     stop_grace_period: 100ms
     read_only: true
-    sysctls: { net.core.somaxconn: 1024, net.ipv4.tcp_keepalive_time: 777 }
+    sysctls: { net.core.somaxconn: 1024, net.ipv4.tcp_keepalive_time: 777, net.ipv4.ping_group_range: 0 2147483647 }
     ulimits: { nofile: 2000 }
     ports: ['80']
     tmpfs: [/scratch]
@@ -150,6 +150,7 @@ test("a task whose external volume is a folder of the host keeps the host's ids"
 })
 
 test("a task fails if its namespace does, and gets the host's ids only if the daemon's start finds that problem", async () => {
+  assert.match(await run('essaim system check || true'), /test container.*has run\n.*user namespaces.*work/)
   await restart()
   await m1.host.run(['mount', '--bind', '/bin/false', '/usr/bin/unshare'])
   const command = "essaim stack run --entrypoint sh crun web -c 'cat /proc/1/uid_map; busybox stat -c %u /seed/file'"

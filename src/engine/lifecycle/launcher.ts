@@ -17,7 +17,7 @@ import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { memoryMounts, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
-import { openMapping, withoutHiddenSysctls, type ContainerMapping } from '../user-namespaces.ts'
+import { adaptSysctls, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -153,7 +153,7 @@ export class ContainerLauncher {
     const { devices, logger } = this.#context.options
     const oomScoreAdj = this.#oomScores.plan(container)
     const input = specInput(container, prepared)
-    const sysctls = withoutHiddenSysctls(this.#context, container, input.sysctls)
+    const sysctls = adaptSysctls(this.#context, container, input.sysctls)
     const { spec, warnings } = buildSpec({ ...input, sysctls, oomScoreAdj }, this.#context.kernel)
     for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)

@@ -29,11 +29,10 @@ const FOREIGN_LOADERS = [
 ]
 
 /** Like dockerd, allows every user in the container to listen on low ports and to send pings. */
-const networkSysctls = (remapping: Remapping | undefined): Readonly<Record<string, string>> => ({
+const NETWORK_SYSCTLS: Readonly<Record<string, string>> = {
   'net.ipv4.ip_unprivileged_port_start': '0',
-  // The range includes all groups of the user namespace.
-  'net.ipv4.ping_group_range': `0 ${remapping === undefined ? 2_147_483_647 : remapping.gids.count - 1}`,
-})
+  'net.ipv4.ping_group_range': '0 2147483647',
+}
 
 const ownsNetwork = (container: Container): boolean => ['sandbox', 'none'].includes(networkKind(container))
 
@@ -126,7 +125,7 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
     ulimits: hostConfig.Ulimits ?? [],
     defaultUlimits: prepared.defaults.ulimits,
     oomScoreAdj: hostConfig.OomScoreAdj,
-    sysctls: { ...(ownsNetwork(container) ? networkSysctls(prepared.remapping) : {}), ...hostConfig.Sysctls },
+    sysctls: { ...(ownsNetwork(container) ? NETWORK_SYSCTLS : {}), ...hostConfig.Sysctls },
     annotations: hostConfig.Annotations ?? {},
   }
 }
