@@ -270,7 +270,9 @@ test('builds run remapped, and the image has the owners from the Dockerfile', as
 })
 
 test('a volume is not filled with files whose owner is beyond the range, and the error says what to do', async () => {
-  const id = await create('mkdir /high; touch /high/file; chown 70000 /high/file', { HostConfig: { UsernsMode: 'host' } })
+  const id = await create('mkdir /high; touch /high/file; chown 70000 /high/file', {
+    HostConfig: { UsernsMode: 'host' },
+  })
   await daemon.call('POST', `/containers/${id}/wait`)
   await daemon.call('POST', `/commit?container=${id}&repo=high`)
   await assert.rejects(create('true', { Image: 'high', HostConfig: { Binds: ['high:/high'] } }), /use a lower id/)
