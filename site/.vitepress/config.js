@@ -1,9 +1,7 @@
 // scripts/site/main.ts writes the folder `pages`.
 import { defineConfig } from 'vitepress'
+import { toAnchor } from '../../scripts/site/markdown.ts'
 import sidebar from '../pages/sidebar.json' with { type: 'json' }
-
-// Node loads this file itself, because the generator's esbuild is too old for the project's tsconfig.json.
-const { toAnchor } = await import(new URL('../../scripts/site/markdown.ts', import.meta.url).href)
 
 export default defineConfig({
   title: 'Essaim',
