@@ -158,7 +158,7 @@ function planFiles(sandbox: SandboxSpec, descriptors: Descriptors): readonly str
     ...['--perms', '0555', '--bind-data', descriptors.addContent(Buffer.from(content)), path],
   ])
   const shown = [...(network === true ? listNetworkMounts(env) : []), ...mounts]
-  return [...listSystemOptions(), ...files, ...shown.flatMap(toMountOptions)]
+  return [...listSystemOptions(), ...shown.flatMap(toMountOptions), ...files]
 }
 
 function toMountOptions({ source, target, writable }: SandboxMount): readonly string[] {

@@ -4,6 +4,8 @@
  *
  * Its sandbox has either the network or the target's folder.
  */
+import { lookup } from 'node:dns/promises'
+import { readFile } from 'node:fs/promises'
 import { connect, constants, type ClientHttp2Session } from 'node:http2'
 import { dirname } from 'node:path'
 import { Duplex } from 'node:stream'
@@ -11,7 +13,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
-import { asUser, READ_FILES, runConfined, runConfinedToEnd, type SandboxSpec } from '../../../runtime/confined/index.ts'
+import { asUser, runConfined, runConfinedToEnd, WRITE_FILES, type SandboxSpec } from '../../../runtime/confined/index.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
@@ -24,8 +26,8 @@ const ONLINE: Confinement = { ...OFFLINE, network: true }
 const HOST = '/essaim-host'
 const CA_FILE = '/run/ca.pem'
 const HOST_KEYS_FILE = '/run/known_hosts'
-/** Prints the nearest folder that exists. rclone creates the rest with the first file. */
-const FIND_EXISTING = 'until [ -d "$1" ]; do set -- "$(dirname "$1")"; done; echo "$1"'
+/** Prints the nearest folder that exists. rclone creates the rest with the first file. The dot triggers an automount. */
+const FIND_EXISTING = 'until [ -d "$1/." ]; do set -- "$(dirname "$1")"; done; echo "$1"'
 
 /** rclone logs an error on another pipe than its answer, so the text may arrive a moment later. */
 const LOG_DELAY_MS = 200
@@ -94,17 +96,25 @@ function send(session: ClientHttp2Session, { method, path, headers, body }: Rest
 async function createConfinement(address: TargetAddress, target: BackupTarget): Promise<Confinement> {
   const env = await createEnvironment(address, target)
   const files = { [CA_FILE]: target.caPem, [HOST_KEYS_FILE]: `${target.hostKeys}\n` }
-  if (address.kind !== 'folder') return { ...ONLINE, env, files }
+  if (address.kind !== 'folder') return { ...ONLINE, env, files: { ...files, ...(await resolveLocalName(address.host)) } }
   const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
   const source = await toOutput('rclone', search)
   // The files of a folder belong to root, and a file server knows no other user of ours.
   // rclone does not start without a /dev/null, though it never writes there.
   return {
-    rights: READ_FILES,
+    rights: WRITE_FILES,
     env,
     files: { ...files, '/dev/null': '' },
     mounts: [{ source, target: HOST + source, writable: true }],
   }
+}
+
+/** Returns a hosts file for a name such as `nas.local`. The sandbox cannot ask the host's services for such names. */
+async function resolveLocalName(host: string): Promise<Readonly<Record<string, string>>> {
+  const found = /^[\w-]+(\.local)?$/i.test(host) ? await lookup(host, { all: true }).catch(() => []) : []
+  if (found.length === 0) return {}
+  const known = await readFile('/etc/hosts', 'utf8').catch(() => '')
+  return { '/etc/hosts': found.map(({ address }) => `${address} ${host}\n`).join('') + known }
 }
 
 /** Secrets are in the environment, because every user can read the arguments of a process. */
@@ -142,7 +152,8 @@ async function createEnvironment(address: TargetAddress, target: BackupTarget): 
  * @throws unavailable `backup-target`
  */
 export async function scanHostKeys({ host, port }: { readonly host: string; readonly port: string }): Promise<string> {
-  const keys = await run(ONLINE, ['ssh-keyscan', '-T', '15', '-p', port, host]).catch((error: unknown) => {
+  const sandbox = { ...ONLINE, files: await resolveLocalName(host) }
+  const keys = await run(sandbox, ['ssh-keyscan', '-T', '15', '-p', port, host]).catch((error: unknown) => {
     if (systemErrorCode(error) === 'program-missing') throw error
     return ''
   })
