@@ -201,13 +201,28 @@ export async function putArchive(request: PutRequest & { readonly target: string
     closeSync(openTarget(opened, path, reference))
     await extractInto(upload, (folder) => opened.links.open(folder, OPEN_FOLDER), toBytes(opened.path), {
       noOverwriteDirNonDir,
-      owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
+      owner: (source) => (ids ? ownerOnHost(fitOwner(owner ?? source, ids), ids) : (owner ?? source)),
     })
   } catch (error) {
+    // The host's root cannot create files in a file system that belongs to a user namespace.
+    if (ids && systemErrorCode(error) === 'EOVERFLOW')
+      throw invalidArgument(
+        'id-not-mapped',
+        `cannot copy to ${path}: it is in a tmpfs of a user namespace, or its owner has no id there`,
+        {
+          cause: error,
+          hint: 'copy to another folder, or send the file with "docker exec -i"',
+        },
+      )
     throw systemErrorCode(error) === 'ENOSPC'
       ? resourceExhausted('no-space', `${messageOf(error)}: no space left on device`, { cause: error })
       : error
   }
+}
+
+/** Clients send their own ids, which are very large in a company's directory. Root replaces an id beyond the namespace. */
+function fitOwner({ uid, gid }: Owner, { uids, gids }: IdRanges): Owner {
+  return { uid: uid < uids.count ? uid : 0, gid: gid < gids.count ? gid : 0 }
 }
 
 function openTarget(opened: OpenView, path: string, reference: string): number {

@@ -13,7 +13,13 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
-import { asUser, runConfined, runConfinedToEnd, WRITE_FILES, type SandboxSpec } from '../../../runtime/confined/index.ts'
+import {
+  asUser,
+  runConfined,
+  runConfinedToEnd,
+  WRITE_FILES,
+  type SandboxSpec,
+} from '../../../runtime/confined/index.ts'
 import type { TargetAddress } from './address.ts'
 import { TARGET_SILENCE_MS, type RestReply, type RestRequest, type RestServer } from './contract.ts'
 import { bodyOf } from './http2-body.ts'
@@ -96,7 +102,8 @@ function send(session: ClientHttp2Session, { method, path, headers, body }: Rest
 async function createConfinement(address: TargetAddress, target: BackupTarget): Promise<Confinement> {
   const env = await createEnvironment(address, target)
   const files = { [CA_FILE]: target.caPem, [HOST_KEYS_FILE]: `${target.hostKeys}\n` }
-  if (address.kind !== 'folder') return { ...ONLINE, env, files: { ...files, ...(await resolveLocalName(address.host)) } }
+  if (address.kind !== 'folder')
+    return { ...ONLINE, env, files: { ...files, ...(await resolveLocalName(address.host)) } }
   const search = runProgram('sh', ['-c', FIND_EXISTING, 'sh', address.path], { timeoutMs: TARGET_SILENCE_MS })
   const source = await toOutput('rclone', search)
   // The files of a folder belong to root, and a file server knows no other user of ours.
