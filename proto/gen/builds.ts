@@ -62,7 +62,11 @@ export interface BuildStep {
   /** The images of the earlier builds that `spec.contexts` names, by their placeholders. */
   readonly parents: { [key: string]: string };
   /** Absent unless the stack is contained. */
-  readonly containment?: Containment | undefined;
+  readonly containment?:
+    | Containment
+    | undefined;
+  /** Those of all nodes, if their ports are closed to the build. `ADD` does not pass the rules for containers. */
+  readonly nodeAddresses: readonly string[];
 }
 
 export interface BuildStep_KnownBasesEntry {
@@ -390,6 +394,7 @@ function createBaseBuildStep(): BuildStep {
     uploadScope: "",
     parents: {},
     containment: undefined,
+    nodeAddresses: [],
   };
 }
 
@@ -430,6 +435,9 @@ export const BuildStep = {
     });
     if (message.containment !== undefined) {
       Containment.encode(message.containment, writer.uint32(1202).fork()).ldelim();
+    }
+    for (const v of message.nodeAddresses) {
+      writer.uint32(1210).string(v!);
     }
     return writer;
   },
@@ -531,6 +539,13 @@ export const BuildStep = {
 
           message.containment = Containment.decode(reader, reader.uint32());
           continue;
+        case 151:
+          if (tag !== 1210) {
+            break;
+          }
+
+          message.nodeAddresses.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -574,6 +589,7 @@ export const BuildStep = {
     message.containment = (object.containment !== undefined && object.containment !== null)
       ? Containment.fromPartial(object.containment)
       : undefined;
+    message.nodeAddresses = object.nodeAddresses?.map((e) => e) || [];
     return message;
   },
 };

@@ -10,13 +10,13 @@ export function listOwnedServices(view: ReadView, stack: string): readonly Servi
 }
 
 /**
- * Applies the default: a stack without settings and services becomes contained. Releases call this, and so does each
- * service that a deployer creates. An admin's Docker client does neither, so its stacks stay as in Docker.
+ * Applies the default: a stack without settings, releases and services is contained. Releases call this, and so does
+ * each service that a deployer creates. An admin's Docker client does neither, so its stacks stay as in Docker.
  */
 export function containIfNew(view: WriteView, stack: string): void {
   if ((view.cluster()?.featureLevel ?? 0) < CONTAINMENT_LEVEL) return
-  const isNew = view.get('stackSettings', stack) === undefined && listOwnedServices(view, stack).length === 0
-  if (isNew) setContained(view, stack, true)
+  if (view.get('stackSettings', stack) !== undefined || view.byName('release', stack).length > 0) return
+  if (listOwnedServices(view, stack).length === 0) setContained(view, stack, true)
 }
 
 export function setContained(view: WriteView, stack: string, contained: boolean): void {

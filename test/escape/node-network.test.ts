@@ -6,6 +6,8 @@ import { TestUsers } from '../kit/users.ts'
 
 const MANAGER = '198.18.60.11'
 const WORKER = '198.18.60.12'
+/** It exists only in the test's own namespaces. */
+const PUBLIC_WORKER = '11.0.0.12'
 
 /** All as `ADDRESS PORT`. The tasks run on the worker. */
 const METADATA = ['169.254.169.254 9000', 'fd00:ec2::254 9000']
@@ -76,6 +78,7 @@ async function startServers(): Promise<void> {
     host.spawn(serve(9000))
   }
   await cluster.host('m1').host.run(['ip', 'address', 'add', '198.18.60.111/24', 'dev', 'eth0'])
+  await cluster.host('w1').host.run(['ip', 'address', 'add', PUBLIC_WORKER, 'dev', 'eth0'])
   cluster.host('w1').host.spawn(serve(8081))
 }
 
@@ -116,6 +119,17 @@ test('a build and a one-off command of a contained stack reach no more than its 
     [],
   )
   assert.deepEqual(listReached(await admin('essaim stack run shop web sh /try </dev/null')), ALLOWED)
+})
+
+test("a deployer's ADD reaches neither a node nor a metadata service at its public address", async () => {
+  await admin('essaim api enable; mkdir blog')
+  await users.add('mallory', '--role deployer --stack blog')
+  users.write('blog/compose.yaml', 'services: { web: { build: . } }')
+  for (const address of [PUBLIC_WORKER, '168.63.129.16']) {
+    users.write('blog/Dockerfile', `FROM scratch\nADD http://${address}:9000/secret /`)
+    const { stdout } = await users.try('mallory', 'essaim stack deploy --detach=false -c blog/compose.yaml blog 2>&1')
+    assert.ok(stdout.includes(`refused to connect to ${address}`), stdout)
+  }
 })
 
 test('the ports of the nodes stay closed when essaimd is killed and starts again', async () => {

@@ -131,7 +131,9 @@ export class ContextFolders {
     const folder = await this.#newFolder()
     // The user has chosen this address. For a release, that may be a deployer or a repository.
     let loopback: LoopbackAccess = 'if-named'
-    if (request.confinement !== undefined) loopback = request.confinement.onlyPublicDownloads ? 'only-public' : 'never'
+    const { confinement } = request
+    if (confinement !== undefined)
+      loopback = confinement.onlyPublicDownloads ? { nodeAddresses: confinement.nodeAddresses } : 'never'
     if (isRepository(url)) return await cloneRepository(url, folder, signal, loopback, { keepsGitFolder: true })
     await saveTo(await openUrl(url, signal, loopback), join(folder, fileNameOf(url) ?? 'download'), signal)
     return folder

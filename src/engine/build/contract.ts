@@ -63,6 +63,8 @@ export interface BuildConfinement {
   readonly userNamespace?: string | undefined
   /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
   readonly onlyPublicDownloads: boolean
+  /** These do not count as public. */
+  readonly nodeAddresses: readonly string[]
   /** Where `RUN` cannot connect. */
   readonly blocked?: BlockedDestinations | undefined
   /** Returns an image that the Dockerfile names, instead of the node's image of that name. */

@@ -239,6 +239,6 @@ export class StageRun {
 }
 
 function loopbackAccessOf(request: BuildRequest): LoopbackAccess {
-  if (request.confinement?.onlyPublicDownloads === true) return 'only-public'
+  if (request.confinement?.onlyPublicDownloads === true) return { nodeAddresses: request.confinement.nodeAddresses }
   return mayUseHostNetwork(request) ? 'if-named' : 'never'
 }

@@ -4,6 +4,7 @@
  * They are in the host's namespace, because a packet socket passes the rules in the container's own. They know a
  * container by its bridge and its MAC address, which `bridge.ts` keeps it from changing.
  */
+import { METADATA_RANGES } from '../../shared/base/cloud-metadata.ts'
 import type { BlockedDestinations } from '../contract.ts'
 import type { RulesetBuilder } from '../model/ruleset.ts'
 import { quoted, type FamilyWords } from './words.ts'
@@ -27,13 +28,6 @@ export interface ContainmentRulesInput {
   readonly openPorts: readonly OpenPort[]
 }
 
-const METADATA = {
-  // Most clouds use a link-local address. The others are those of Alibaba, Azure and Oracle.
-  ip: ['169.254.0.0/16', '100.100.100.200', '168.63.129.16', '192.0.0.192'],
-  // AWS, Google, Scaleway, Akamai and Oracle.
-  ip6: ['fd00:ec2::/32', 'fd20:ce::254', 'fd00:42::42', 'fd00:a9fe:a9fe::1', 'fd00:c1::a9fe:a9fe'],
-}
-
 const SENDER = 'iifname . ether saddr'
 
 export function addContainment(builder: RulesetBuilder, input: ContainmentRulesInput, words: FamilyWords): void {
@@ -43,7 +37,7 @@ export function addContainment(builder: RulesetBuilder, input: ContainmentRulesI
   builder.chain('e_blocked', ['ct state invalid drop', 'goto e_reset'])
   builder.chain(
     'e_metadata',
-    METADATA[ip].map((range) => `${ip} daddr ${range} goto e_blocked`),
+    METADATA_RANGES[ip].map((range) => `${ip} daddr ${range} goto e_blocked`),
   )
   const icmp = `meta l4proto ${ip === 'ip' ? 'icmp' : 'ipv6-icmp'} accept`
   // Connections to the other published ports of this node are forwarded, and do not come here.

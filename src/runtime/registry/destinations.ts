@@ -8,6 +8,7 @@ import { BlockList, isIP, type LookupFunction } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import type { Dispatcher } from 'undici'
+import { METADATA_RANGES } from '../../shared/base/cloud-metadata.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
 
 /**
@@ -16,12 +17,18 @@ import { permissionDenied } from '../../shared/base/errors.ts'
  */
 export const DOWNLOAD_HEADER = 'essaim-download'
 
-const LINK_LOCAL = new BlockList()
-LINK_LOCAL.addSubnet('169.254.0.0', 16, 'ipv4')
-LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
-// AWS, Google and Alibaba also serve a machine's credentials at these addresses.
-for (const address of ['fd00:ec2::254', 'fd20:ce::254']) LINK_LOCAL.addAddress(address, 'ipv6')
-LINK_LOCAL.addAddress('100.100.100.200')
+const LINK_LOCAL = toBlockList(['fe80::/10', ...METADATA_RANGES.ip, ...METADATA_RANGES.ip6])
+
+function toBlockList(ranges: readonly string[]): BlockList {
+  const list = new BlockList()
+  for (const range of ranges) {
+    const [address = '', length] = range.split('/')
+    const family = isIP(address) === 6 ? 'ipv6' : 'ipv4'
+    if (length === undefined) list.addAddress(address, family)
+    else list.addSubnet(address, Number(length), family)
+  }
+  return list
+}
 
 const LOOPBACK = new BlockList()
 LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
@@ -114,9 +121,16 @@ export function pinned(host: string, addresses: readonly string[], others: Looku
  * Whether a download may reach the loopback interface. `if-named` is for addresses that the user has given or allowed.
  * `never` is for those of a Dockerfile. `only-public` also refuses private networks, for a deployer's Dockerfile.
  */
-export type LoopbackAccess = 'if-named' | 'never' | 'only-public'
+type LoopbackRule = 'if-named' | 'never' | 'only-public'
 
-const LOOPBACK_HINTS: Readonly<Record<LoopbackAccess, string>> = {
+/** As `only-public`, and refuses the public addresses of the cluster's nodes too. */
+interface OutsideCluster {
+  readonly nodeAddresses: readonly string[]
+}
+
+export type LoopbackAccess = LoopbackRule | OutsideCluster
+
+const LOOPBACK_HINTS: Readonly<Record<LoopbackRule, string>> = {
   'if-named': 'to download from this machine, name it as localhost or 127.0.0.1',
   never: 'if you trust the Dockerfile, build with --network host',
   'only-public': 'download it with RUN, which has the network of a container',
@@ -126,11 +140,14 @@ const LOOPBACK_HINTS: Readonly<Record<LoopbackAccess, string>> = {
 export class DownloadPolicy extends DestinationPolicy {
   readonly #isLocal: boolean
   readonly #onlyPublic: boolean
+  readonly #nodes: BlockList
   readonly #hint: string
 
   /** @param firstHost host in the address at which the download starts */
-  constructor(firstHost: string, loopback: LoopbackAccess) {
+  constructor(firstHost: string, access: LoopbackAccess) {
     super()
+    const loopback = typeof access === 'string' ? access : 'only-public'
+    this.#nodes = toBlockList(typeof access === 'string' ? [] : access.nodeAddresses)
     this.#isLocal = loopback === 'if-named' && namesThisMachine(firstHost)
     this.#onlyPublic = loopback === 'only-public'
     this.#hint = LOOPBACK_HINTS[loopback]
@@ -139,6 +156,10 @@ export class DownloadPolicy extends DestinationPolicy {
   protected refusal(host: string, address: string): Error | undefined {
     if (this.#onlyPublic && isInner(address))
       return permissionDenied('private-address', `refused to connect to ${host}: its address is not public`, {
+        hint: this.#hint,
+      })
+    if (isIn(this.#nodes, address))
+      return permissionDenied('private-address', `refused to connect to ${host}: it is a node of the cluster`, {
         hint: this.#hint,
       })
     // The name is checked too, because an HTTP proxy on this machine would resolve it.

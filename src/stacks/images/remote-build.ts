@@ -148,6 +148,7 @@ function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
     secrets: Object.fromEntries(secrets),
     isOfDeployer: deployer !== undefined,
     containment,
+    nodeAddresses: build.nodeAddresses,
     limits: computeLimits(node, deployer),
   }
 }

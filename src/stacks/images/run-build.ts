@@ -103,6 +103,7 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
       scope: toScope(stack, order.isOfDeployer),
       userNamespace: order.containment?.ownIds ? order.containment.stack : undefined,
       onlyPublicDownloads: order.isOfDeployer,
+      nodeAddresses: order.nodeAddresses ?? [],
       blocked: order.containment,
       findImage: inputs.findImage,
     },

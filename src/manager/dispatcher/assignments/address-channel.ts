@@ -2,15 +2,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { NodeAddresses } from '../../../../proto/gen/dispatcher.ts'
 import { PortConfig, PublishMode, TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
-import { formatAddress, parseAddress } from '../../../shared/ipam/cidr.ts'
-import { formatAddress6, parseAddress6 } from '../../../shared/ipam/ipv6.ts'
+import { listAddressesOf } from '../../node-addresses.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
 import type { KeyedChange } from './http-channel.ts'
-
-/** Limits what one node can put into the rules of all others. Its further addresses stay open. */
-const MAX_ADDRESSES = 32
-/** That of the longest IPv6 address. */
-const MAX_ADDRESS_LENGTH = 45
 
 export class AddressChannel {
   readonly #known = new Map<string, NodeAddresses>()
@@ -71,22 +65,7 @@ function listHostPorts({ status, endpoint }: Task): readonly PortConfig[] {
 
 const isPort = (port: number): boolean => port >= 1 && port <= 65_535
 
-function describe(view: ReadView, { id, description }: Node): NodeAddresses {
-  const { peerAddress = '', dataPathAddress = '', addresses } = description ?? {}
-  // Behind NAT, no interface has the advertised addresses.
-  const advertised = [peerAddress.replace(/^\[?(.*?)\]?:\d+$/, '$1'), dataPathAddress]
-  const reported = addresses?.values.slice(0, MAX_ADDRESSES) ?? []
-  return {
-    nodeId: id,
-    addresses: [...new Set([...advertised, ...reported].flatMap((text) => toCanonical(text) ?? []))],
-    ports: [...view.tasks({ nodeId: id })].flatMap(listHostPorts),
-  }
-}
-
-/** One invalid or repeated address would make the rules of all nodes fail. */
-function toCanonical(text: string): string | undefined {
-  const ipv4 = parseAddress(text)
-  if (ipv4 !== undefined) return formatAddress(ipv4)
-  const ipv6 = text.length <= MAX_ADDRESS_LENGTH ? parseAddress6(text) : undefined
-  return ipv6 === undefined ? undefined : formatAddress6(ipv6)
+function describe(view: ReadView, node: Node): NodeAddresses {
+  const ports = [...view.tasks({ nodeId: node.id })].flatMap(listHostPorts)
+  return { nodeId: node.id, addresses: listAddressesOf(node), ports }
 }

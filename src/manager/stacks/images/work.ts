@@ -18,6 +18,7 @@ import {
   SPARE_IMAGES_LEVEL,
   BUILD_CONTEXTS_LEVEL,
 } from '../../../shared/base/feature-level.ts'
+import { listAddressesOf } from '../../node-addresses.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
@@ -74,13 +75,15 @@ function assignBuild(
     level: computeLevel(spec, author),
   })
   if (node.id !== build.nodeId) updateBuild(view, images, key, { nodeId: node.id })
+  const containment = findBuildContainment(view, { stack, spec, service, isOfAdmin: deployer === undefined })
   return {
     stack,
     spec,
     key,
     node,
     deployer,
-    containment: findBuildContainment(view, { stack, spec, service, isOfAdmin: deployer === undefined }),
+    containment,
+    nodeAddresses: containment?.blocksNodePorts === true ? [...view.list('node')].flatMap(listAddressesOf) : [],
     uploadScope: toUploadScope(stack, author),
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),

@@ -47,6 +47,8 @@ export const BUILD_ORDER = z.object({
   containment: z.optional(
     z.object({ stack: z.string(), ownIds: z.boolean(), blocksMetadata: z.boolean(), blocksNodePorts: z.boolean() }),
   ),
+  /** Those that are closed to the build. */
+  nodeAddresses: z.optional(TEXTS),
   /** All images that the build may use, by their names in the Dockerfile. */
   bases: z.record(z.string(), FETCH_ORDER),
   limits: z.object({ memoryBytes: z.number(), nanoCpus: z.number(), diskBytes: z.number(), timeMs: z.number() }),

@@ -83,6 +83,8 @@ test("a stack of an admin's Docker client is contained only by the command, whic
   const { scene } = team
   await createAsDockerDoes(scene)
   await scene.run(30_000)
+  await scene.remove('shop_web')
+  await scene.run(30_000)
   await team.as('mallory', () => scene.deploy(NEXT))
   assert.deepEqual(await readRunning(scene), [undefined])
   await contain(scene, true)
