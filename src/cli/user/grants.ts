@@ -126,7 +126,7 @@ export const stackGrant: CommandSpec = {
 export const stackRevoke: CommandSpec = {
   name: 'revoke',
   arguments: '<stack>',
-  help: 'Take back grants of a stack; its services keep running (Essaim only)',
+  help: 'Take back grants of a stack; only --reach replaces its tasks (Essaim only)',
   needsFlags: true,
   options: STACK_OPTIONS,
   run: async (cli, [stack = ''], options) =>
