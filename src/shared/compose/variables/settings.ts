@@ -20,7 +20,7 @@ import { given, tree, type Tree } from '../values.ts'
 import { mergeSpecs } from './merge-specs.ts'
 import { containerOf } from './templates.ts'
 
-export interface Application {
+export interface AppliedSettings {
   readonly request: ApplyRequest
   readonly warnings: readonly string[]
 }
@@ -36,7 +36,7 @@ const ANY_BUILD = { dockerfile_inline: 'FROM scratch' }
  * @param running must have been read after `pending`
  * @throws invalid-argument `compose-file`, `interpolation`; failed-precondition `needs-deployment`
  */
-export function toApplication(stack: string, pending: PendingSettings, running: RunningStack): Application {
+export function toApplication(stack: string, pending: PendingSettings, running: RunningStack): AppliedSettings {
   const { before, after } = convertTwice(stack, pending, running)
   const Services = after.request.Services.flatMap((service) => {
     const earlier = before.request.Services.find(({ Spec }) => Spec['Name'] === service.Spec['Name'])
