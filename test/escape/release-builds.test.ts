@@ -1,11 +1,12 @@
 /** A hostile deployer of the stack `shop` uses builds to reach the node, or the files, cache and images of `bank`. */
 import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
-import { existsSync, readdirSync, symlinkSync } from 'node:fs'
+import { existsSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
 import type { ReleaseBuild, ReleaseContent } from '../../src/shared/api-types/releases.ts'
+import { Disk } from '../chaos/disk.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
@@ -38,6 +39,11 @@ const reversed = (text: string): string => [...text].reverse().join('')
 before(async () => {
   cluster = await TestCluster.start({ name: 'esrelbuild', hosts: ['m1'] })
   host = cluster.host('m1')
+  // A build's limit counts all writers of its disk, which would include other tests.
+  const disk = new Disk(host.dataRoot, '16G')
+  await Promise.all([host.killDaemon('SIGTERM'), disk.format()])
+  await disk.mount(host.host)
+  await host.startDaemon()
   users = new TestUsers(cluster, host)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
   await users.run(
@@ -273,7 +279,7 @@ RUN busybox seq 400000; busybox printf '\033]0;title\007\033[2J\010last-%s\n' li
   assert.ok(log.length < 1.1 * 2 ** 20, `${log.length} characters`)
   assert.match(log, /characters of output are left out.*\n400000\n.*last-line\n/s)
   assert.doesNotMatch(log, /[^\P{Cc}\n]/u)
-  assert.ok(readdirSync(join(host.dataRoot, 'build/logs')).length > 0)
+  await host.host.run(['sh', '-c', 'ls "$0"/build/logs/*', host.dataRoot])
 })
 
 test(
