@@ -62,7 +62,7 @@ const build = (line: string, ...members: readonly RawMember[]) =>
 async function readVolume(path: string): Promise<string> {
   const id = await host.create('', { Image: 'links:1', Volumes: { [path]: {} } })
   await send('POST', `/containers/${id}/start`)
-  const [{ Source = '' } = {}] = (await host.inspect(id)).Mounts
+  const { Source } = (await host.inspect(id)).Mounts[0]!
   return readdirSync(Source).includes('secret') ? readFileSync(join(Source, 'secret'), 'utf8') : ''
 }
 
