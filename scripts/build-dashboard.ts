@@ -1,9 +1,9 @@
 /** Bundles dashboard/ for browsers. `src/api/dashboard/files.ts` serves the result. */
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { build, type Metafile } from 'esbuild'
-import { listBundledPackages } from './bundled-packages.ts'
+import { formatLicences, listBundledPackages } from './bundled-packages.ts'
 import { NO_ZOD } from './no-zod.ts'
 
 const SOURCE = join(import.meta.dirname, '../dashboard')
@@ -37,19 +37,8 @@ export async function buildDashboard(target: string): Promise<Metafile> {
   for (const { path, contents } of outputFiles)
     if (!path.endsWith('.css') || tags.includes(basename(path))) write(basename(path), contents)
   write('index.html', readFileSync(join(SOURCE, 'index.html'), 'utf8').replace('<!-- assets -->', tags))
-  write('licences.txt', formatLicences(metafile))
+  write('licences.txt', formatLicences(listBundledPackages(metafile)))
   return metafile
-}
-
-/** The licences of the bundled packages, and that of the font, ask to be distributed with them. */
-function formatLicences(metafile: Metafile): string {
-  const texts = listBundledPackages(metafile).map((folder) => {
-    const name = folder.replace(/^.*node_modules\//, '')
-    const file = readdirSync(join(SOURCE, '..', folder)).find((each) => /^licen[cs]e/i.test(each))
-    if (file === undefined) throw new Error(`the dashboard contains ${name}, which has no licence file`)
-    return `${name}\n\n${readFileSync(join(SOURCE, '..', folder, file), 'utf8')}`
-  })
-  return texts.join('\n\n')
 }
 
 function formatTags({ outputs }: Metafile): string {

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { MANAGER_NODE_FLAGS } from '../src/daemon/manager/launch.ts'
 import { buildDashboard } from './build-dashboard.ts'
-import { listBundledPackages, type BundledPackages } from './bundled-packages.ts'
+import { formatLicences, listBundledPackages, type BundledPackages } from './bundled-packages.ts'
 import { NO_ZOD } from './no-zod.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -90,6 +90,7 @@ const bundled: BundledPackages = {
   dashboard: listBundledPackages(dashboard),
 }
 writeFileSync(join(staged, 'bundled.json'), `${JSON.stringify(bundled)}\n`)
+writeFileSync(join(staged, 'licences.txt'), formatLicences([...bundled.daemons, ...bundled.client]))
 writeFileSync(join(staged, 'build.json'), `${JSON.stringify(buildFacts())}\n`)
 rmSync(dist, { recursive: true, force: true })
 renameSync(staged, dist)

@@ -49,7 +49,7 @@ const staged = mkdtempSync(join(tmpdir(), 'essaim-client-'))
 try {
   const copy = (source: string, target: string): void =>
     cpSync(join(ROOT, source), join(staged, 'package', target), { recursive: true })
-  for (const each of ['essaim.cjs', 'essaim-client.cjs', 'dashboard']) copy(`dist/${each}`, each)
+  for (const each of ['essaim.cjs', 'essaim-client.cjs', 'dashboard', 'licences.txt']) copy(`dist/${each}`, each)
   copy('LICENSE', 'LICENSE')
   copy('docs/guides/laptop.md', 'README.md')
   writeFileSync(join(staged, 'package/main.cjs'), ENTRY, { mode: 0o755 })
