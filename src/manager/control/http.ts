@@ -9,6 +9,7 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { asksForEncryption } from '../../shared/base/overlay-encryption.ts'
 import { addImport, importedItems, itemOf } from '../../shared/http-routes/index.ts'
 import {
   isAddressRange,
@@ -175,7 +176,7 @@ function specWarnings(view: ReadView, service: Service): readonly string[] {
     return isMisplaced ? [`${name}: routing labels have no effect on its containers; move them to deploy.labels`] : []
   }
   if (isOnHostNetwork(service, view)) return [`${name}: the proxy cannot reach tasks on the network "host"`]
-  const isEncrypted = (id = ''): boolean => 'encrypted' in (view.get('network', id)?.spec?.driver?.options ?? {})
+  const isEncrypted = (id = ''): boolean => asksForEncryption(view.get('network', id)?.spec?.driver?.options ?? {})
   const wantsEncryption = service.spec?.task?.networks.some(({ target }) => isEncrypted(target)) ?? false
   return wantsEncryption && !isEncrypted(findIngress(view)?.id)
     ? [`${name}: requests reach its tasks through the ingress network, which is not encrypted as its own network is`]

@@ -1,4 +1,5 @@
 /** Defines the node's networking as data. The wanted links and rules are computed from it. */
+import { asksForEncryption } from '../../shared/base/overlay-encryption.ts'
 import type {
   BlockedDestinations,
   ClusterNetworkState,
@@ -15,12 +16,8 @@ import type { RecordSet } from './record-set.ts'
 /** Bytes that WireGuard adds to each packet between nodes with IPv6 addresses. With IPv4, it is 20 bytes less. */
 export const WIREGUARD_OVERHEAD = 80
 
-/** Values that disable encryption. All others enable it, including an empty one. */
-const FALSE_VALUES: readonly string[] = ['false', 'False', 'FALSE', 'f', 'F', '0']
-
 export function isEncrypted(network: Pick<NetworkDefinition, 'driver' | 'options'>): boolean {
-  const { encrypted } = network.options
-  return network.driver === 'overlay' && encrypted !== undefined && !FALSE_VALUES.includes(encrypted)
+  return network.driver === 'overlay' && asksForEncryption(network.options)
 }
 
 /** An endpoint with the data that is needed to remove it. */
