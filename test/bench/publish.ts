@@ -2,10 +2,12 @@
  * Runs every benchmark that docs/reference/benchmarks.md names, and writes its tables and plots, and the README's figures.
  *
  *     scripts/install-test-packages.sh bench
- *     npm run bench -- publish [--page FILE]
+ *     npm run bench -- publish [--only NAME,NAME] [--page FILE]
  *
  * It takes hours, and needs a committed tree and a quiet machine. The page changes only when all benchmarks have
  * ended well. Results are kept in out/bench/COMMIT, so a second call repeats only the failed ones.
+ *
+ * `--only` runs these benchmarks, and keeps the other tables. Each table names its commit.
  *
  * `--page` names a copy of the page for a trial, for example with fewer parts and smaller sizes. Nothing else is then
  * changed, and the machine may be busy.
@@ -20,7 +22,7 @@ import { DOCKERD_26 } from './kit/engines.ts'
 import * as results from './kit/results-page.ts'
 import type { Row } from './kit/rows.ts'
 
-const { values: options } = parseArgs({ options: { page: { type: 'string' } } })
+const { values: options } = parseArgs({ options: { only: { type: 'string' }, page: { type: 'string' } } })
 const isTrial = options.page !== undefined
 const pageFile = options.page ?? join(ROOT, 'docs/reference/benchmarks.md')
 const PLOTS = isTrial ? 'plots' : '../images/benchmarks'
@@ -32,14 +34,14 @@ const findVersion = (file: string): string => /\d+(\.\d+)+/.exec(run(file, '--ve
 const commit = run('git', 'rev-parse', '--short=8', 'HEAD')
 const kept = isTrial ? join(dirname(pageFile), 'results') : join(ROOT, 'out/bench', commit)
 
-function describeRun(): string {
-  const date = new Date().toLocaleDateString('en-GB', { dateStyle: 'long' })
+const date = new Date().toLocaleDateString('en-GB', { dateStyle: 'long' })
+
+function describeMachine(): string {
   const system = /PRETTY_NAME="(.*)"/.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? ''
   const programs = { dockerd: `${DOCKERD_26}/sbin/dockerd`, docker: DOCKER, crun: 'crun', conmon: 'conmon' }
   return [
-    `\nAll figures come from one run of commit ${commit}, on ${date}.`,
-    `The machine has ${os.availableParallelism()} cores (${os.cpus()[0]?.model ?? ''}) and ${Math.round(os.totalmem() / 2 ** 30)} GB of memory.`,
-    `It runs ${system}, Linux ${os.release()}, Node ${process.versions.node},`,
+    `\nThe machine has ${os.availableParallelism()} cores (${os.cpus()[0]?.model ?? ''}) and ${Math.round(os.totalmem() / 2 ** 30)} GB of memory.`,
+    `It runs ${system}, Node ${process.versions.node},`,
     `${Object.entries(programs)
       .map(([name, file]) => `${name} ${findVersion(file)}`)
       .join(', ')}.\n`,
@@ -73,7 +75,7 @@ function measure(section: results.Section): readonly Row[] | undefined {
 
 /** Writes the section's plot, and returns its text. */
 function publish(section: results.Section, rows: readonly Row[]): string {
-  const table = results.formatRows(rows, section)
+  const table = `${results.formatRows(rows, section)}\nCommit ${commit}, ${date}, Linux ${os.release()}.\n`
   const plot = results.plotRows(rows, section)
   if (plot === undefined) return table
   const path = `${PLOTS}/${toFileName(section)}.svg`
@@ -86,23 +88,32 @@ function rewrite(file: string, texts: readonly (readonly [string, string])[]): v
   writeFileSync(file, results.replaceParts(readFileSync(file, 'utf8'), new Map(texts)))
 }
 
+function chooseSections(): readonly results.Section[] {
+  const all = results.listSections(readFileSync(pageFile, 'utf8'))
+  if (options.only === undefined) return all
+  return options.only.split(',').flatMap((name) => {
+    const found = all.filter(({ args }) => args[0] === name)
+    if (found.length === 0) throw new Error(`--only: the page has no table of the benchmark "${name}"`)
+    return found
+  })
+}
+
 if (!isTrial) {
   if (run('git', 'status', '--porcelain') !== '') throw new Error('commit your changes first: the page names a commit')
   const [load = 0] = os.loadavg()
   if (load > MAX_LOAD) throw new Error(`the machine is busy: its load is ${load}, and must be under ${MAX_LOAD}`)
   run(process.execPath, 'scripts/build.ts')
 }
-const description = describeRun()
+// Single benchmarks do not need all the programs that the description names.
+const description = options.only === undefined ? describeMachine() : undefined
 mkdirSync(kept, { recursive: true })
-const sections = results.listSections(readFileSync(pageFile, 'utf8'))
+const sections = chooseSections()
 const measured = new Map(sections.map((section) => [section, measure(section) ?? []]))
 const failed = sections.filter((section) => measured.get(section)?.length === 0).map(({ args }) => args.join(' '))
 if (failed.length > 0) throw new Error(`the page is unchanged, because these failed: ${failed.join('; ')}`)
-rewrite(pageFile, [
-  ['run', description],
-  ['losses', results.formatLosses(measured)],
-  ...[...measured].map(([section, rows]) => [section.head, publish(section, rows)] as const),
-])
+if (description !== undefined) rewrite(pageFile, [['run', description]])
+for (const [section, rows] of measured) rewrite(pageFile, [[section.head, publish(section, rows)]])
+rewrite(pageFile, [['losses', results.formatLosses(readFileSync(pageFile, 'utf8'))]])
 for (const [{ args, other = '' }, rows] of isTrial ? [] : measured)
   if (args[0] === 'start' && other.startsWith('dockerd'))
     rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])

@@ -12,19 +12,22 @@ import type { Row } from './rows.ts'
 
 const PART = /^( *<!-- (.+?) -->\n)[^]*?^( *<!-- end -->)/gm
 const BENCH = /^bench: ([^;]+)(?:; (peer|beside): (.+))?$/
+const LOSS = /^\| (.+?) \|.* \*\*([\d.]+)\*\* \|$/gm
 
 export interface Section {
   /** The text of its first comment. */
   readonly head: string
+  /** The part as it is on the page. */
+  readonly text: string
   readonly args: readonly string[]
   readonly other: string | undefined
   readonly isPeer: boolean
 }
 
 export function listSections(page: string): readonly Section[] {
-  return [...page.matchAll(PART)].flatMap(([, , head = '']) => {
+  return [...page.matchAll(PART)].flatMap(([text, , head = '']) => {
     const [, command, kind, other] = BENCH.exec(head) ?? []
-    return command === undefined ? [] : { head, args: command.split(' '), other, isPeer: kind === 'peer' }
+    return command === undefined ? [] : { head, text, args: command.split(' '), other, isPeer: kind === 'peer' }
   })
 }
 
@@ -65,13 +68,12 @@ export function plotRows(rows: readonly Row[], { other = '', isPeer }: Section):
   return isPeer && rows.filter(({ ratio }) => ratio).length > 1 ? plotRatios(rows, other) : undefined
 }
 
-export function formatLosses(results: ReadonlyMap<Section, readonly Row[]>): string {
-  const lines = [...results].flatMap(([{ args, other = '', isPeer }, rows]) =>
-    rows
-      .filter(({ ratio }) => isPeer && ratio && ratio < 1)
-      .map(({ name, ratio }) => [`\`${args[0] ?? ''}\``, name, other, String(ratio)]),
+/** Lists the rows of the page's tables whose ratio `formatRows` has marked as a loss. */
+export function formatLosses(page: string): string {
+  const lines = listSections(page).flatMap(({ args, other = '', text }) =>
+    [...text.matchAll(LOSS)].map(([, name = '', ratio = '']) => [`\`${args[0] ?? ''}\``, name, other, ratio]),
   )
-  return lines.length === 0 ? '\nNo peer won in this run.\n' : formatTable(['Benchmark', 'Row', 'Peer', 'Ratio'], lines)
+  return lines.length === 0 ? '\nNo peer wins.\n' : formatTable(['Benchmark', 'Row', 'Peer', 'Ratio'], lines)
 }
 
 /** Returns the README's sentences about the benchmark `start`. */
