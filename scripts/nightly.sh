@@ -17,7 +17,8 @@ seeds() { echo "--seeds $seed..$((seed + $1 * minutes))"; }
 run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
-  sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps slowest-data slowest-stacks slowest-cluster
+  sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps apps-runc
+  slowest-data slowest-stacks slowest-cluster
   long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
@@ -53,6 +54,7 @@ command_of() {
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
     escape-runc | apps) echo "$seeded $run_tests $1" ;;
+    apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests apps" ;;
     slowest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
     long-*) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) $run_tests $(files_of "$1")" ;;
   esac

@@ -10,6 +10,7 @@ import { after, before, test } from 'node:test'
 import fc from 'fast-check'
 import type { Release } from '../../src/shared/api-types/releases.ts'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
+import { assertContained } from '../kit/contained.ts'
 import { Project } from '../kit/project.ts'
 import { Terminal } from '../kit/terminal.ts'
 import { TestUsers } from '../kit/users.ts'
@@ -77,6 +78,10 @@ function writeVersion(name: string, { onStart = 'pass', onRequest = 'pass' }: Be
   ]
   return project.edit('gallery/version.py', () => lines.join('\n'))
 }
+
+test("the deployer's stack is contained", async () => {
+  for (const service of ['web', 'worker', 'db', 'redis']) await assertContained(cluster, `gallery_${service}`)
+})
 
 test('good releases with uploads lose no request, and ask no question', async (t) => {
   const visits = await underLoad(async () => {

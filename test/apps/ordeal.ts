@@ -1,9 +1,10 @@
-/** Deploys a stack of deploy/examples unchanged, and uses it during an update, a drain and a restart of all nodes. */
+/** Deploys a file of deploy/examples as a contained stack, and uses it during an update, a drain and a restart of all nodes. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { ROOT, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
+import { assertContained } from '../kit/contained.ts'
 import { runningTasksOf, settledTasks } from '../kit/service-tasks.ts'
 import { Shell } from '../kit/shell.ts'
 import { loadImages, type AppImage } from './images.ts'
@@ -19,6 +20,8 @@ export interface Application {
   readonly secrets?: readonly string[]
   /** Number of tasks by service. The first service is updated, and a node of it is drained. */
   readonly services: Readonly<Record<string, number>>
+  /** The services that keep the host's ids. */
+  readonly usingHost?: readonly string[]
   /** Prepares the application. It is repeated until it succeeds. */
   prepare?(cluster: TestCluster): Promise<unknown>
   /** Stores a number with the application's own client. Resolves only if the application has acknowledged it. */
@@ -91,6 +94,7 @@ export async function surviveOrdeal(app: Application): Promise<void> {
   await Promise.all([cluster.formSwarm(['m1']), loadImages(cluster.hosts, ...app.images)])
   using sh = new Shell(m1)
   for (const name of app.secrets ?? []) await sh.run(`openssl rand -hex 20 | docker secret create ${name} -`)
+  await sh.run('essaim stack contain app')
   await sh.run(`docker stack deploy -c ${join(ROOT, 'deploy/examples', app.file)} app`)
   const services = Object.entries(app.services).map(([name, count]) => [`app_${name}`, count] as const)
   const [first = ''] = services[0] ?? []
@@ -101,6 +105,7 @@ export async function surviveOrdeal(app: Application): Promise<void> {
     await eventually('the application to be prepared', async () => (await app.prepare?.(cluster)) !== false, TIMEOUT_MS)
     await using client = new Client(cluster, app)
     await client.check('at the start')
+    await assertAllContained(cluster, app)
     await update(m1, first)
     await client.check('after an update')
     await whileDrained(m1, first, () => client.check('while a node is drained'))
@@ -109,12 +114,18 @@ export async function surviveOrdeal(app: Application): Promise<void> {
     for (const host of cluster.hosts) await cluster.startAgain(host)
     await client.check('after all nodes were killed')
     await settled()
+    await assertAllContained(cluster, app)
   } catch (error) {
     const state = await sh.try(
       `docker stack ps --no-trunc app; for name in ${services.map(([name]) => name).join(' ')}; do docker service logs --tail 15 $name; done`,
     )
     throw new Error(`${String(error)}\n${state.stdout}${state.stderr}`, { cause: error })
   }
+}
+
+async function assertAllContained(cluster: TestCluster, { services, usingHost = [] }: Application): Promise<void> {
+  const names = Object.keys(services).filter((name) => !usingHost.includes(name))
+  for (const name of names) await assertContained(cluster, `app_${name}`)
 }
 
 async function update(manager: TestHost, service: string): Promise<void> {

@@ -11,6 +11,7 @@ test('Prometheus finds the exporters, and keeps its samples during an update, a 
     file: 'prometheus.yaml',
     images: ['prometheus', 'node-exporter'],
     services: { prometheus: 1, 'node-exporter': 3 },
+    usingHost: ['node-exporter'],
     async write(cluster, number) {
       const nowS = Math.floor(Date.now() / 1_000)
       assert.match(

@@ -18,6 +18,9 @@ import { timedOut, Waiter } from './time-out.ts'
 export const ROOT = join(import.meta.dirname, '../..')
 /** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
 export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? ROOT
+const CHOSEN_RUNTIME = process.env['ESSAIM_TEST_RUNTIME']
+/** The OCI runtime of all test hosts: crun, or runc. */
+export const RUNTIME = CHOSEN_RUNTIME ?? 'crun'
 /** The newer client in /usr/local/bin, or else the one on the PATH. */
 export const DOCKER = existsSync('/usr/local/bin/docker') ? '/usr/local/bin/docker' : 'docker'
 /** The client of Debian 12's docker.io package. */
@@ -121,6 +124,7 @@ export class TestHost {
           '--cgroup-parent',
           host.cgroup,
         ],
+        ...(CHOSEN_RUNTIME === undefined ? [] : ['--default-runtime', CHOSEN_RUNTIME]),
         ...['--host', `unix://${this.socket}`, '--config-file', join(ROOT, 'test/kit/daemon.json'), ...this.#flags],
         ...flags,
       ],
