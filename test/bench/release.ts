@@ -6,13 +6,15 @@
  * fastest settings: it replaces all tasks at once, publishes host ports, and reaches the registry over loopback. So
  * unlike Essaim, it loses requests. `scripts/install-test-packages.sh bench` installs it.
  *
- *     npm run bench -- release [--json] [--rounds 5] [--files 2000]
+ *     npm run bench -- release [--json] [--rounds 5] [--files 2000] [--peer dockerd|uncontained]
+ *
+ * With `--peer uncontained`, the peer is a second cluster of Essaim, whose stack is not contained.
  */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { eventually, ROOT, runCommand } from '../kit/cluster.ts'
+import { eventually } from '../kit/cluster.ts'
 import { startPair, type BenchEngine } from './kit/engines.ts'
 import { alternate, rowsOf, timed } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
@@ -20,6 +22,7 @@ import { print } from './kit/rows.ts'
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
+    peer: { type: 'string', default: 'dockerd' },
     rounds: { type: 'string', default: '5' },
     files: { type: 'string', default: '2000' },
   },
@@ -65,19 +68,20 @@ async function untilAnswered(nodes: readonly BenchEngine[], answer: string): Pro
   await eventually(`the answer ${answer}`, async () => (await ask()) === answer.repeat(urls.length), 300_000)
 }
 
+if (!['dockerd', 'uncontained'].includes(options.peer)) throw new Error('--peer is one of: dockerd, uncontained')
+const isDockerd = options.peer === 'dockerd'
 await using pair = await startPair({ peer: false })
 const project = join(pair.folder, 'project')
 const ours = [pair.ours, await pair.addEssaimd(), await pair.addEssaimd()]
-const peers = [await pair.addDockerd(), await pair.addDockerd(), await pair.addDockerd()]
+const addPeer = (): Promise<BenchEngine> => (isDockerd ? pair.addDockerd() : pair.addEssaimd())
+const peers = [await addPeer(), await addPeer(), await addPeer()]
 writeProject(project, pair.image)
-startRegistries(peers, pair.folder)
+if (isDockerd) startRegistries(peers, pair.folder)
 await Promise.all([formSwarm(ours), formSwarm(peers)])
+if (!isDockerd) await peers[0]!.essaim('stack', 'contain', '--off', 'app')
 
-async function deployWithEssaim(): Promise<void> {
-  const args = ['-H', `unix://${pair.ours.socket}`, 'stack', 'deploy', '-c', join(project, 'compose.yaml'), 'app']
-  const { status, stderr } = await runCommand(join(ROOT, 'bin/essaim'), args, { timeoutMs: 600_000 })
-  if (status !== 0) throw new Error(stderr)
-}
+const deployWithEssaim = (manager: BenchEngine): Promise<void> =>
+  manager.essaim('stack', 'deploy', '-c', join(project, 'compose.yaml'), 'app')
 
 async function deployWithDocker(manager: BenchEngine): Promise<void> {
   await manager.docker('build', '--quiet', '--tag', `${REGISTRY}/app`, project)
@@ -88,10 +92,10 @@ async function deployWithDocker(manager: BenchEngine): Promise<void> {
 async function release(manager: BenchEngine, answer: string): ReturnType<typeof timed> {
   writeFileSync(join(project, 'src/index.html'), answer)
   const isOurs = manager === pair.ours
-  const deployed = isOurs ? deployWithEssaim() : deployWithDocker(manager)
+  const deployed = manager.kind === 'dockerd' ? deployWithDocker(manager) : deployWithEssaim(manager)
   const [measured] = await Promise.all([timed(manager, () => untilAnswered(isOurs ? ours : peers, answer)), deployed])
   process.stderr.write(
-    `${manager.kind}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
+    `${isOurs ? manager.kind : options.peer}, ${answer}: ${measured.seconds.toFixed(1)} s, ${measured.cpuSeconds.toFixed(1)} s of CPU on the manager\n`,
   )
   return measured
 }

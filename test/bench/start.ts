@@ -6,10 +6,13 @@
  * N-th start event, because polling slows the engine down. The next round waits until the containers are removed and
  * both engines are idle.
  *
- *     npm run bench -- start [--json] [--rounds 5] [--replicas 1,10,50] [--runs 15] [--peer dockerd|podman|shell|none]
+ *     npm run bench -- start [--json] [--rounds 5] [--replicas 1,10,50] [--runs 15]
+ *                            [--peer dockerd|podman|shell|uncontained|none]
  *
  * podman (kit/podman.ts) and the shell (kit/floor.ts) run after Essaim's rounds. podman must be on the PATH.
+ * With `--peer uncontained`, the services belong to a contained stack, and the peer is an essaimd whose stack is not.
  */
+import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { startPair, type BenchEngine, type BenchPair } from './kit/engines.ts'
@@ -33,6 +36,8 @@ const { values: options } = parseArgs({
 })
 
 const POLL_MS = 5
+const STACK = 'bench'
+const comparesContainment = options.peer === 'uncontained'
 
 async function createService(engine: BenchEngine, image: string, replicas: number, name: string): Promise<Measured> {
   const starts = await engine.containersStarted(replicas)
@@ -45,6 +50,7 @@ async function createService(engine: BenchEngine, image: string, replicas: numbe
     '--quiet',
     '--name',
     name,
+    ...(comparesContainment ? ['--label', `com.docker.stack.namespace=${STACK}`] : []),
     '--replicas',
     String(replicas),
     '--restart-condition',
@@ -81,7 +87,7 @@ async function benchServices(pair: BenchPair): Promise<readonly Row[]> {
   for (const replicas of options.replicas.split(',').map(Number)) {
     if (replicas === 0) continue
     const measured = await alternate(engines, Number(options.rounds), async (engine, round) => {
-      const name = `s${replicas}-${round}`
+      const name = `${STACK}_${replicas}-${round}`
       const result = await createService(engine, pair.image, replicas, name)
       await removeService(engine, name)
       return result
@@ -100,14 +106,24 @@ async function measureShell(pair: BenchPair, count: number, rounds: number): Pro
   return floor
 }
 
+/** A node without user namespaces would run the tasks too, and the comparison would mean nothing. */
+async function containStack({ ours, image }: BenchPair): Promise<void> {
+  const name = `${STACK}_check`
+  await ours.essaim('stack', 'contain', STACK)
+  await createService(ours, image, 1, name)
+  assert.doesNotMatch(await ours.docker('exec', name, 'cat', '/proc/1/uid_map'), /^0 +0 /)
+  await removeService(ours, name)
+}
+
 const OTHER_PEERS: Readonly<Record<string, typeof measureShell>> = { podman: measurePodman, shell: measureShell }
-if (!['dockerd', 'none', ...Object.keys(OTHER_PEERS)].includes(options.peer))
-  throw new Error('--peer is one of: dockerd, podman, shell, none')
+if (!['dockerd', 'uncontained', 'none', ...Object.keys(OTHER_PEERS)].includes(options.peer))
+  throw new Error('--peer is one of: dockerd, podman, shell, uncontained, none')
 const isDockerd = options.peer === 'dockerd'
 await using pair = await startPair({ peer: isDockerd })
 const engines = isDockerd ? [pair.ours, pair.peer] : [pair.ours]
+if (comparesContainment) engines.push(await pair.addEssaimd())
 for (const engine of engines) await runOnce(engine, pair.image)
-const runs = Number(options.runs)
+const runs = comparesContainment ? 0 : Number(options.runs)
 const rows: Row[] =
   runs === 0
     ? []
@@ -118,5 +134,6 @@ const rows: Row[] =
         ),
       ]
 for (const engine of engines) await engine.docker('swarm', 'init', '--advertise-addr', engine.host.address)
+if (comparesContainment) await containStack(pair)
 rows.push(...(await benchServices(pair)))
 print(rows)

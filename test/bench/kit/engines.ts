@@ -105,6 +105,12 @@ export class BenchEngine {
     return stdout.trim()
   }
 
+  async essaim(...args: readonly string[]): Promise<void> {
+    const command = ['-H', `unix://${this.socket}`, ...args]
+    const { status, stderr } = await runCommand(join(ROOT, 'bin/essaim'), command, { timeoutMs: 600_000 })
+    if (status !== 0) throw new Error(`essaim ${args.join(' ')} ended with ${status}: ${stderr}`)
+  }
+
   api(method: string, path: string): Promise<{ readonly status: number; readonly body: unknown }> {
     return new Promise((resolve, reject) => {
       const call = request({ socketPath: this.socket, method, path, agent: this.#agent }, (response) => {
