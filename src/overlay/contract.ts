@@ -173,8 +173,8 @@ export interface SandboxRequest {
   /** Whether the container turns IPv6 off. It then gets no IPv6 addresses on local networks. */
   readonly withoutIpv6?: boolean
   readonly sysctls?: Readonly<Record<string, string>>
-  /** Path of the user namespace that owns the container's network namespace. The host's by default. */
-  readonly userNamespace?: string
+  /** Path of an empty network namespace for the sandbox. By default, the plane creates one that the host's root owns. */
+  readonly emptyNamespace?: string
   /**
    * Whether processes of the container can change its network (CAP_NET_ADMIN). On local networks, it may then forward
    * packets of other hosts, as a router does. It still cannot use the address of another container or of the gateway.

@@ -47,7 +47,7 @@ export class Sandboxes {
     try {
       record = { ...draft, ports: await this.#records.holdPorts(request, draft) }
       this.#o.state.putSandbox(record)
-      await this.#build(record, { sysctls: request.sysctls ?? {}, userNamespace: request.userNamespace })
+      await this.#build(record, { sysctls: request.sysctls ?? {}, emptyNamespace: request.emptyNamespace })
       record = { ...record, ready: true }
       this.#o.state.putSandbox(record)
       return record
@@ -59,7 +59,7 @@ export class Sandboxes {
 
   async #build(
     record: SandboxRecord,
-    requested: { readonly sysctls: Readonly<Record<string, string>>; readonly userNamespace: string | undefined },
+    requested: { readonly sysctls: Readonly<Record<string, string>>; readonly emptyNamespace: string | undefined },
   ): Promise<void> {
     if (record.netnsPath === '') return
     await this.#o.programmer.ensureKnown()

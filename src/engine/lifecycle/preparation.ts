@@ -32,10 +32,11 @@ export async function prepareNetwork(
 ): Promise<SandboxState | undefined> {
   if (networkKind(container) !== 'sandbox') return undefined
   const { options } = context
+  using namespace = await remapping?.createNetworkNamespace()
   await attachAll(options, container)
   const sandbox = await options.plane.createSandbox({
     ...sandboxRequest(container, options.plane, options.dns ?? NO_DNS),
-    ...(remapping && { userNamespace: remapping.namespacePath }),
+    ...(namespace && { emptyNamespace: namespace.path }),
   })
   await openLinks(context, container)
   publishNetworkEvents(context, container, 'connect')

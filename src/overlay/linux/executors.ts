@@ -20,7 +20,7 @@ type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: 
 type Executors = { readonly [Kind in KernelStep['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }
 
 const executors: Executors = {
-  'namespace.create': (spaces, step) => spaces.create(step.path, step.owner),
+  'namespace.create': (spaces, step) => spaces.create(step.path, step.source),
   'namespace.remove': (spaces, step) => spaces.remove(step.path),
   'link.bridge': (spaces, step) => spaces.route(step.ns).addBridge(step.name, step),
   'bridge.filter-lldp': (spaces, step) => spaces.route(step.ns).filterLldp(step.name),

@@ -8,7 +8,6 @@
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { libc } from '../../shared/base/libc.ts'
-import { runProgramSync } from '../../shared/base/program.ts'
 import { HeldSocketQueues } from './held-sockets.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { check, CLONE_NEWNET, MNT_DETACH, MS_BIND } from './libc.ts'
@@ -24,15 +23,6 @@ import {
 } from './nftables/index.ts'
 import { RouteSocket } from './rtnetlink.ts'
 import { WireguardSocket } from './wireguard.ts'
-
-/**
- * Creates a namespace that a user namespace owns. The inner shell prints its pid, so that its namespace can be mounted
- * from here.
- */
-const CREATE_OWNED =
-  `set -e; nsenter --user="$1" unshare --net sh -c 'echo $$ && exec sleep 60' | { read -r pid && ` +
-  'mount --bind "/proc/$pid/ns/net" "$2" && kill "$pid"; }'
-const OWNED_TIMEOUT_MS = 10_000
 
 /**
  * Maximum number of namespaces with open sockets, at most four descriptors each. The least recently used one is closed
@@ -255,20 +245,22 @@ export class Namespaces {
   /**
    * Creates a namespace and keeps it alive with a bind mount at `path`.
    *
-   * @param owner path of the user namespace that owns it
+   * @param source path of an empty namespace that is taken instead of a new one
    */
-  create(path: string, owner?: string): void {
+  create(path: string, source?: string): void {
+    const pin = (from: string): void => {
+      check(libc.mount(from, path, null, MS_BIND, null), `pin a network namespace at ${path}`)
+    }
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
     writeFileSync(path, '', { flag: 'wx', mode: 0o444 })
     try {
-      if (owner !== undefined) {
-        // A process with several threads cannot enter a user namespace, so a separate process does it.
-        runProgramSync('sh', ['-c', CREATE_OWNED, 'sh', owner, path], { timeoutMs: OWNED_TIMEOUT_MS })
+      if (source !== undefined) {
+        pin(source)
         return
       }
       check(libc.unshare(CLONE_NEWNET), 'create a network namespace')
       try {
-        check(libc.mount('/proc/thread-self/ns/net', path, null, MS_BIND, null), `pin a network namespace at ${path}`)
+        pin('/proc/thread-self/ns/net')
       } finally {
         if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
       }

@@ -25,9 +25,9 @@ interface Tolerant {
 }
 
 export type KernelStep = Tolerant &
-  /** `owner` is the path of the user namespace that owns the new namespace. */
+  /** `source` is the path of an empty namespace that is taken instead of a new one. */
   (
-    | { readonly do: 'namespace.create'; readonly path: string; readonly owner?: string }
+    | { readonly do: 'namespace.create'; readonly path: string; readonly source?: string }
     | { readonly do: 'namespace.remove'; readonly path: string }
     | {
         readonly do: 'link.bridge'

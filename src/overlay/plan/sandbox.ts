@@ -24,11 +24,11 @@ export function namespaceSteps(
   options: {
     readonly onIngress: boolean
     readonly sysctls: Readonly<Record<string, string>>
-    readonly userNamespace?: string | undefined
+    readonly emptyNamespace?: string | undefined
   },
 ): KernelStep[] {
   const steps: KernelStep[] = [
-    { do: 'namespace.create', path, ...(options.userNamespace === undefined ? {} : { owner: options.userNamespace }) },
+    { do: 'namespace.create', path, ...(options.emptyNamespace === undefined ? {} : { source: options.emptyNamespace }) },
     { do: 'link.change', ns: path, change: { name: LOOPBACK, up: true } },
   ]
   if (options.onIngress) {

@@ -40,6 +40,7 @@ function checked(syscall: string, result: number): number {
 }
 
 export interface SpawnRequest {
+  /** A name without a slash is looked up in the PATH of this process. */
   readonly path: string
   readonly args: readonly string[]
   readonly env: readonly string[]

@@ -1,9 +1,7 @@
 /** Creates user namespaces, and mounts that show files with the owners of such a namespace. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { closeSync, openSync, writeFileSync } from 'node:fs'
-import { text } from 'node:stream/consumers'
 import { libc, systemError } from '../../shared/base/libc.ts'
+import { startHolder } from './holder.ts'
 
 export interface NamespaceRequest {
   /** Lines of `uid_map` and `gid_map`: the first id inside, the first id on the host, and their number. */
@@ -18,8 +16,6 @@ export interface NamespaceRequest {
 
 /** Some systems allow new user namespaces only with this capability. */
 const KEEP_SYS_ADMIN = ['--inh-caps=+sys_admin', '--ambient-caps=+sys_admin']
-/** A process with several threads cannot create a user namespace. This one ends with its input, so also with essaimd. */
-const HOLDER = ['unshare', '--user', 'sh', '-c', 'echo && read -r end']
 
 /**
  * Creates a user namespace. The kernel deletes it when no descriptor, process or mount uses it.
@@ -29,19 +25,10 @@ const HOLDER = ['unshare', '--user', 'sh', '-c', 'echo && read -r end']
  */
 export async function createUserNamespace({ uids, gids, owner }: NamespaceRequest): Promise<number> {
   const asOwner = owner === undefined ? [] : ['setpriv', `--reuid=${owner}`, ...KEEP_SYS_ADMIN]
-  const [program = '', ...args] = [...asOwner, ...HOLDER]
-  const holder = spawn(program, args, { cwd: '/', env: { PATH: process.env['PATH'] } })
-  await once(holder, 'spawn')
-  const ended = text(holder.stderr)
-  try {
-    const isReady = await Promise.race([once(holder.stdout, 'data').then(() => true), ended.then(() => false)])
-    if (!isReady) throw new Error(`cannot create a user namespace: ${(await ended).trim()}`)
-    writeFileSync(`/proc/${holder.pid}/uid_map`, uids.join('\n'))
-    writeFileSync(`/proc/${holder.pid}/gid_map`, gids.join('\n'))
-    return openSync(`/proc/${holder.pid}/ns/user`, 'r')
-  } finally {
-    holder.kill('SIGKILL')
-  }
+  using holder = await startHolder('user', [...asOwner, 'unshare', '--user'])
+  writeFileSync(`${holder.folder}/uid_map`, uids.join('\n'))
+  writeFileSync(`${holder.folder}/gid_map`, gids.join('\n'))
+  return openSync(`${holder.folder}/ns/user`, 'r')
 }
 
 const AT_FDCWD = -100

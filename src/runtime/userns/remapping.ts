@@ -5,6 +5,7 @@ import { mountFilesystem } from '../container/index.ts'
 import { MS_BIND } from '../layers/linux/syscalls.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
 import { sharedPathOf, type Owner } from '../tree/index.ts'
+import { startHolder } from './holder.ts'
 import { createUserNamespace } from './kernel.ts'
 import { bindRoot, createReachableRoot, MappedFolders, type ReachableRoot } from './mounts.ts'
 import { ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
@@ -27,6 +28,11 @@ interface Descriptors {
   readonly forProcesses: number
   /** The same ids, and also the host's root, who could otherwise create no file in a mapped mount. */
   readonly forMounts: number
+}
+
+export interface NetworkNamespace extends Disposable {
+  /** Valid until this is disposed of. A mount of it keeps the namespace for longer. */
+  readonly path: string
 }
 
 export class Remapping implements IdRanges {
@@ -65,6 +71,17 @@ export class Remapping implements IdRanges {
   /** Path of the user namespace that containers join. It is valid until `close`. */
   get namespacePath(): string {
     return sharedPathOf(this.#descriptors.forProcesses)
+  }
+
+  /**
+   * Creates an empty network namespace that this user namespace owns.
+   *
+   * @throws the system's error
+   */
+  async createNetworkNamespace(): Promise<NetworkNamespace> {
+    using holder = await startHolder('network', ['nsenter', `--user=${this.namespacePath}`, 'unshare', '--net'])
+    const fd = openSync(`${holder.folder}/ns/net`, 'r')
+    return { path: sharedPathOf(fd), [Symbol.dispose]: () => closeSync(fd) }
   }
 
   mapFolders(): MappedFolders {

@@ -38,7 +38,7 @@ const MOUNT =
 export const libc = {
   // Processes.
   posixSpawn: onPool<[pid: [number], string, actions: Bytes, Bytes, argv: (string | null)[], env: (string | null)[]]>(
-    'int posix_spawn(_Out_ int *pid, const char *path, void *actions, void *attributes, const char **argv, const char **env)',
+    'int posix_spawnp(_Out_ int *pid, const char *path, void *actions, void *attributes, const char **argv, const char **env)',
   ),
   spawnAttributesInit: declare<[Bytes]>('int posix_spawnattr_init(void *attributes)'),
   spawnAttributesFlags: declare<[Bytes, number]>('int posix_spawnattr_setflags(void *attributes, short flags)'),
