@@ -145,7 +145,8 @@ test("a user beyond the range fails with a hint, and does not get the host's ids
 
 test("a task whose external volume is a folder of the host keeps the host's ids", async () => {
   await m1.docker('volume', 'create', '-o', 'o=bind', '-o', 'type=none', '-o', `device=${users.folder}`, 'outside')
-  await run('essaim stack deploy -c external.yaml outer')
+  const output = await run('essaim stack deploy -c external.yaml outer 2>&1')
+  assert.match(output, /outer_web keeps the host's user ids if its external volume outside has a device/)
   assert.equal(await hostIdOf('outer'), 0)
 })
 

@@ -7,8 +7,10 @@ import {
   nameOf,
   namesHostGateway,
 } from '../../../shared/access/index.ts'
+import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
+import { trackedMounts } from '../../volumes/index.ts'
 
 /** Outside contained stacks, a new `userns_mode` is ignored, as by Docker's client. It would only replace the tasks. */
 export function withoutNeedlessUserns(
@@ -34,6 +36,13 @@ export function listContainmentWarnings(
     .filter((warning) => !known.has(warning))
 }
 
+/** Returns the external volumes that no node has reported. Nodes never report those with a device or a plugin. */
+function listUnknownVolumes(view: ReadView, task: TaskSpec | undefined): readonly string[] {
+  const external = trackedMounts(task).filter(({ volume }) => ownerOf(volume?.labels) === '')
+  const names = new Set(external.map(({ source }) => source))
+  return [...names].filter((name) => view.byName('volume', name).every(({ secretHash }) => secretHash === ''))
+}
+
 function describeService(view: ReadView, spec: ServiceSpec | undefined): readonly string[] {
   const containment = findTaskContainment(view, spec)
   if (containment === undefined) return []
@@ -41,6 +50,8 @@ function describeService(view: ReadView, spec: ServiceSpec | undefined): readonl
   const warnings: string[] = []
   const hostUse = findHostUse(view, spec?.task)
   if (hostUse !== undefined) warnings.push(`${name} keeps the host's user ids, because it ${hostUse}`)
+  for (const volume of containment.ownIds ? listUnknownVolumes(view, spec?.task) : [])
+    warnings.push(`${name} keeps the host's user ids if its external volume ${volume} has a device or a plugin`)
   if (containment.blocksNodePorts && namesHostGateway(spec?.task)) {
     const isPreview = view.byName('gitSource', containment.stack).length > 0
     const grant = `; an admin can open the others with "essaim stack grant ${containment.stack} --reach node-ports"`

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
-import { BuildSpec, ContainerSpec, MountType, NetworkSpec, TaskState } from '../../../../proto/gen/objects.ts'
+import { BuildSpec, ContainerSpec, MountType, NetworkSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
 import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
 import { findBuildContainment } from '../../../../src/shared/access/index.ts'
@@ -151,6 +151,19 @@ test("the plan says once why a service keeps the host's ids, and a deployer can 
   await scene.deploy(withSettings({ privileged: true }))
   assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, ownIds: false }])
   assert.deepEqual((await scene.plan(withSettings({ privileged: true }))).Warnings, [])
+})
+
+test('the plan warns of an external volume, unless a node has reported it as a plain one', async () => {
+  const { scene } = await Team.start()
+  const own = { ...VOLUME, volume: { labels: { [STACK_LABEL]: 'shop' } } }
+  const request = withSettings({ mounts: [own, { type: MountType.VOLUME, source: 'share', target: '/share' }] })
+  const listWarnings = async () => (await scene.plan(request)).Warnings.filter((text) => text.includes('user ids'))
+  assert.deepEqual(await listWarnings(), [
+    "shop_web keeps the host's user ids if its external volume share has a device or a plugin",
+  ])
+  const reported = Volume.create({ id: 'share', name: 'share', driver: { name: 'local' }, secretHash: 'ab' })
+  await scene.write((view) => view.create('volume', reported))
+  assert.deepEqual(await listWarnings(), [])
 })
 
 test("only an admin's host-gateway opens the nodes, and a deployer cannot run a command there", async () => {
