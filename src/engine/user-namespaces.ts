@@ -1,7 +1,8 @@
 /** Decides which user namespace a container has, and which of its mounts get that namespace's owners. */
 import { mayHang } from '../runtime/file-jobs/index.ts'
 import type { MapFolder } from '../runtime/layers/contract.ts'
-import type { IdRanges, NamespaceUser, Remapping } from '../runtime/userns/index.ts'
+import type { OciMount } from '../runtime/oci/runtime-spec.ts'
+import { readLockedOptions, type IdRanges, type NamespaceUser, type Remapping } from '../runtime/userns/index.ts'
 import type { Volume } from '../shared/api-types/volumes.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
@@ -51,6 +52,17 @@ export function adaptSysctls(
   const pingGroups = adapted.get(PING_GROUPS)
   if (pingGroups !== undefined) adapted.set(PING_GROUPS, pingGroups.replaceAll(/\d+/g, limit))
   return Object.fromEntries(adapted)
+}
+
+/**
+ * Adapts a mount to a container's user namespace. runc 1.1 makes a bind read-only with exactly the given options. The
+ * kernel refuses that there if it would clear one of the source, such as the `nodev` of a hardened /var.
+ */
+export function adaptMount({ facts, progress }: Container, mount: OciMount): OciMount {
+  if (progress.remapped === undefined || mount.type !== 'bind' || !mount.options.includes('ro')) return mount
+  const mayBeOfHost = facts.userNamespace === undefined
+  if (mayBeOfHost && mayHang(mount.source)) return mount
+  return { ...mount, options: [...mount.options, ...readLockedOptions(mount.source)] }
 }
 
 export function listNamespaceUsers(containers: readonly Container[]): readonly NamespaceUser[] {

@@ -54,6 +54,10 @@ let m1: TestHost
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2uns', hosts: ['m1'] })
   m1 = cluster.host('m1')
+  // A hardened /var has these options, which nobody in a user namespace may clear.
+  await m1.killDaemon('SIGTERM')
+  await m1.host.run(['mount', '--bind', '-o', 'nodev,nosuid,noatime', m1.dataRoot, m1.dataRoot])
+  await m1.startDaemon()
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
   users.write('compose.yaml', COMPOSE)

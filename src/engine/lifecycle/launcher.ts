@@ -17,7 +17,7 @@ import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { memoryMounts, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
-import { adaptSysctls, openMapping, type ContainerMapping } from '../user-namespaces.ts'
+import { adaptMount, adaptSysctls, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -156,7 +156,9 @@ export class ContainerLauncher {
     const sysctls = adaptSysctls(this.#context, container, input.sysctls)
     const { spec, warnings } = buildSpec({ ...input, sysctls, oomScoreAdj }, this.#context.kernel)
     for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
-    return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
+    const mounts = spec.mounts.map((mount) => adaptMount(container, mount))
+    const edits = await devices.editsFor(deviceRequestsOf(container.facts.hostConfig))
+    return applyEdits({ ...spec, mounts }, edits, deviceNumbers)
   }
 
   /** Runs a launch when the launch limit allows it. A launch that hangs frees its slot after `LAUNCH_SLOT_MS`. */

@@ -6,7 +6,7 @@
  *
  * Callers: start `UserNamespaces` after the images and volumes, and dispose of each `MappedFolders`.
  */
-export { createUserNamespace, mountWithOwners } from './kernel.ts'
+export { createUserNamespace, mountWithOwners, readLockedOptions } from './kernel.ts'
 export type { MappedFolders } from './mounts.ts'
 export { UserNamespaces, type HeldRemapping, type NamespaceUser } from './namespaces.ts'
 export type { Remapping } from './remapping.ts'

@@ -96,3 +96,20 @@ export function cloneMount(
   closeSync(tree)
   throw error
 }
+
+/** The size of struct statvfs on 64-bit machines, and the place of its `f_flag`. */
+const STATVFS_BYTES = 112
+const FLAGS_OFFSET = 72
+const LOCKED_FLAGS = { nosuid: 2, nodev: 4, noexec: 8 }
+
+/**
+ * Returns the options of a path's mount that nobody in a user namespace may clear. Source: mount_namespaces(7).
+ *
+ * @throws the system's error
+ */
+export function readLockedOptions(path: string): readonly string[] {
+  const facts = Buffer.alloc(STATVFS_BYTES)
+  if (libc.statvfs(path, facts) < 0) throw systemError('statvfs', path)
+  const flags = facts.readUInt32LE(FLAGS_OFFSET)
+  return Object.entries(LOCKED_FLAGS).flatMap(([option, flag]) => ((flags & flag) === 0 ? [] : option))
+}

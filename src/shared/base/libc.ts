@@ -108,6 +108,7 @@ export const libc = {
 
   // Mounts. The last three need glibc 2.36.
   mount: declare<MountArguments>(MOUNT),
+  statvfs: declare<[string, Bytes]>('int statvfs(const char *path, void *facts)'),
   mountOnPool: onPool<MountArguments>(MOUNT),
   umount2: declare<[string, number]>('int umount2(const char *target, int flags)'),
   openTree: declare<[number, string, number]>('int open_tree(int folder, const char *path, unsigned int flags)'),
