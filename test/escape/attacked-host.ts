@@ -11,14 +11,14 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
-import { eventually } from '../kit/cluster.ts'
+import { eventually, RUNTIME } from '../kit/cluster.ts'
 import { Machine, type Daemon, type Reply } from '../kit/daemon-under-test.ts'
 import { unframe } from '../kit/unframe.ts'
 
 /** Time limit for containers on a busy machine. */
 export const TIMEOUT_MS = 120_000
 
-export const RUNTIME = process.env['ESSAIM_TEST_RUNTIME'] ?? 'crun'
+export { RUNTIME }
 
 /** Part of the request that creates a container, including `HostConfig`. */
 export type ContainerConfig = Readonly<Record<string, unknown>>

@@ -28,7 +28,11 @@ export function namespaceSteps(
   },
 ): KernelStep[] {
   const steps: KernelStep[] = [
-    { do: 'namespace.create', path, ...(options.emptyNamespace === undefined ? {} : { source: options.emptyNamespace }) },
+    {
+      do: 'namespace.create',
+      path,
+      ...(options.emptyNamespace === undefined ? {} : { source: options.emptyNamespace }),
+    },
     { do: 'link.change', ns: path, change: { name: LOOPBACK, up: true } },
   ]
   if (options.onIngress) {
