@@ -131,7 +131,8 @@ test('one command installs the first manager and makes a context, and a second r
   assert.match(await laptop(INIT), /is the first manager/)
   const id = await laptop('essaim swarm update --dispatcher-heartbeat 5s >/dev/null; essaim node ls --quiet')
   assert.match(await laptop(INIT), /is a manager already/)
-  assert.equal(await laptop('docker context show'), 'default')
+  // Debian's client has no `context show`.
+  assert.equal(await laptop('docker context inspect --format {{.Name}}'), 'default')
   await laptop('docker context use $(essaim context show)')
   assert.equal(await laptop('docker node ls --quiet'), id)
 })
