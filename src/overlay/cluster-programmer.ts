@@ -5,8 +5,10 @@ import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerFailures } from './container-programmer.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
+import type { ObservedLink } from './model/links.ts'
 import { WIREGUARD_LINK } from './model/names.ts'
 import { addressesOf } from './plan/desired.ts'
+import { endpointsOfChangedNetworks, keepUnchangedLists } from './plan/network-endpoints.ts'
 import { hasLimitedPorts, meshPorts } from './plan/rules-input.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
@@ -75,6 +77,7 @@ export class ClusterProgrammer {
   apply(next: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
+    keepUnchangedLists(before, next)
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
     for (const address of state.noteEndedEndpoints(before, next, clock.monotonicMs())) this.#ended.add(address)
     this.#noteMoves(before, next)
@@ -89,8 +92,8 @@ export class ClusterProgrammer {
 
   /** Notes the addresses of endpoints that were serving before and are not any more. */
   #noteMoves(before: ClusterNetworkState | undefined, next: ClusterNetworkState | undefined): void {
-    const now = new RecordSet(['networkId', 'address'], next?.endpoints)
-    for (const endpoint of before?.endpoints ?? []) {
+    const now = new RecordSet(['networkId', 'address'], endpointsOfChangedNetworks(next, before))
+    for (const endpoint of endpointsOfChangedNetworks(before, next)) {
       const after = now.get(endpoint)
       if (!endpoint.serving || after?.serving === true) continue
       for (const address of addressesOf(before, endpoint)) {
@@ -219,10 +222,10 @@ export class ClusterProgrammer {
   /** Finds the link that has the data path address, and reads its MTU. */
   async #learnUplink(cluster: ClusterNetworkState | undefined): Promise<void> {
     if (cluster === undefined) return
-    const { links, addresses } = await this.#o.kernel.observe('', 'brief')
-    const own = addresses.filter((entry) => entry.address === cluster.dataPathAddress)
+    const step = { do: 'link.find', address: cluster.dataPathAddress } as const
+    const [links] = (await this.#o.kernel.run([step])) as [readonly ObservedLink[]]
     // The tunnel for encrypted networks has the same address. A WireGuard device of the user counts.
-    const link = links.find((entry) => entry.name !== WIREGUARD_LINK && own.some(({ index }) => index === entry.index))
+    const link = links.find((entry) => entry.name !== WIREGUARD_LINK)
     // An address that has gone, as with a VPN that is down, is no NAT. The packets would leave unprotected on another link.
     const { store } = this.#o.state
     if (link !== undefined) store.saveOwnAddress(cluster.dataPathAddress)

@@ -3,23 +3,14 @@ import type { EssaimError } from '../shared/base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './model/steps.ts'
 import { ingressGateways } from './plan/desired.ts'
-import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
-import { deadOf6, rulesIngress } from './plan/rules-input.ts'
+import { ContainerTablePlanner, hasTables, NO_TABLES, type KnownTables } from './plan/container-tables.ts'
+import type { Model, SandboxRecord } from './plan/model.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
-import { VipTable } from './plan/vips.ts'
-import { containerRuleset, containerRuleset6 } from './rules/container.ts'
-import { planChange, planFresh, planRemoval, type Ruleset, type TableChange } from './model/ruleset.ts'
+import type { TableChange } from './model/ruleset.ts'
 import { changeText } from './model/ruleset-text.ts'
 
-/** The tables of a container by address family. */
-interface ContainerTables {
-  readonly ip: Ruleset | undefined
-  readonly ip6: Ruleset | undefined
-}
-
 interface AppliedContainer {
-  /** `unknown` means that tables may exist. They are then replaced completely. */
-  readonly rules: ContainerTables | undefined | 'unknown'
+  readonly rules: KnownTables
   readonly meshRoutes: ReadonlyMap<number, string>
 }
 
@@ -34,15 +25,15 @@ export interface ContainerProgramme {
 /** Number of containers that are programmed at once. Other work can use the kernel thread in between. */
 const CONTAINERS_AT_ONCE = 64
 
-const FRESH_CONTAINER: AppliedContainer = { rules: undefined, meshRoutes: new Map() }
+const FRESH_CONTAINER: AppliedContainer = { rules: 'fresh', meshRoutes: new Map() }
 const UNKNOWN_CONTAINER: AppliedContainer = { rules: 'unknown', meshRoutes: new Map() }
 
 export class ContainerProgrammer {
-  readonly #kernel: Kernel
-  readonly #vips = new VipTable()
+  readonly #kernel: Pick<Kernel, 'runGroups'>
+  readonly #tables = new ContainerTablePlanner()
   readonly #applied = new Map<string, AppliedContainer>()
 
-  constructor(kernel: Kernel) {
+  constructor(kernel: Pick<Kernel, 'runGroups'>) {
     this.#kernel = kernel
   }
 
@@ -54,40 +45,16 @@ export class ContainerProgrammer {
   plan(model: Model, record: SandboxRecord, fresh = false): ContainerProgramme {
     if (record.netnsPath === '') return { steps: [], commit: () => undefined }
     const before = fresh ? FRESH_CONTAINER : (this.#applied.get(record.containerId) ?? UNKNOWN_CONTAINER)
-    const ingress = rulesIngress(model, record)
-    const networks = record.endpoints
-      .filter((endpoint) => endpoint.driver === 'overlay')
-      .map((endpoint) => endpoint.networkId)
-    const { vips, vips6 } = this.#vips.of(
-      model.cluster,
-      record.endpoints.filter((endpoint) => !endpoint.ingress).map((endpoint) => endpoint.networkId),
-    )
-    const dead6 = (model.cluster?.networks ?? []).flatMap((network) =>
-      networks.includes(network.id) ? deadOf6(model, network) : [],
-    )
-    const rules = {
-      ip: containerRuleset({
-        dns: record.resolver,
-        vips,
-        dead: networks.flatMap((network) => model.dead.get(network) ?? []),
-        ingress,
-        neighbourTableSize: neighbourLimitOf(model, record, 'ip'),
-      }),
-      ip6: containerRuleset6({ vips: vips6, dead: dead6, neighbourTableSize: neighbourLimitOf(model, record, 'ip6') }),
-    }
+    const rules = this.#tables.describe(model, record)
+    const ingress = record.endpoints.find((endpoint) => endpoint.ingress)
     const meshRoutes = new Map(
       ingress === undefined ? [] : ingressGateways(model).map((gateway) => [gateway.ordinal, gateway.address]),
     )
     const steps: KernelStep[] = [
       ...meshRouteSteps(record.netnsPath, ingress?.interfaceName ?? '', before.meshRoutes, meshRoutes),
+      ...rulesSteps(record.netnsPath, this.#tables.plan(before.rules, rules), !hasTables(before.rules)),
     ]
-    const changes = [
-      containerChange('ip', before.rules, rules.ip, fresh),
-      containerChange('ip6', before.rules, rules.ip6, fresh),
-    ].filter((change) => change !== undefined)
-    steps.push(...rulesSteps(record.netnsPath, changes, fresh || typeof before.rules !== 'object'))
-    const tables = rules.ip === undefined && rules.ip6 === undefined ? undefined : rules
-    return { steps, commit: () => void this.#applied.set(record.containerId, { rules: tables, meshRoutes }) }
+    return { steps, commit: () => void this.#applied.set(record.containerId, { rules, meshRoutes }) }
   }
 
   /**
@@ -104,7 +71,7 @@ export class ContainerProgrammer {
     const known =
       before === undefined
         ? found.rules === 'untouched'
-          ? undefined
+          ? NO_TABLES
           : 'unknown'
         : found.rules === 'changed'
           ? 'unknown'
@@ -112,7 +79,7 @@ export class ContainerProgrammer {
     this.#applied.set(containerId, { rules: known, meshRoutes: found.meshRoutes })
     if (before === undefined) return false
     return (
-      (found.rules === 'changed' && before.rules !== undefined) ||
+      (found.rules === 'changed' && (before.rules === 'unknown' || hasTables(before.rules))) ||
       [...before.meshRoutes].some(([ordinal, gateway]) => found.meshRoutes.get(ordinal) !== gateway)
     )
   }
@@ -145,7 +112,10 @@ export class ContainerProgrammer {
     const deduplicate = changeDeduplicator()
     const plans = records.flatMap((record) => {
       const { steps, commit } = this.plan(model, record)
-      return steps.length === 0 ? [] : [{ record, commit, steps: steps.map(deduplicate) }]
+      if (steps.length > 0) return [{ record, commit, steps: steps.map(deduplicate) }]
+      // The next plan then starts from the same objects as that of the container's neighbours.
+      commit()
+      return []
     })
     const errors = await this.#kernel.runGroups(plans.map(({ steps }) => steps))
     const failures = new Map<string, EssaimError>()
@@ -160,22 +130,6 @@ export class ContainerProgrammer {
     }
     return failures
   }
-}
-
-/**
- * Returns the change for one table of a container. An IPv6 table of an earlier process is left alone when the container
- * has no IPv6. It has no effect then, and the kernel may not support IPv6.
- */
-function containerChange(
-  family: keyof ContainerTables,
-  known: AppliedContainer['rules'],
-  after: Ruleset | undefined,
-  fresh: boolean,
-): TableChange | undefined {
-  const before = typeof known === 'object' ? known[family] : known
-  if (after === undefined)
-    return before === undefined || (before === 'unknown' && family === 'ip6') ? undefined : planRemoval(family)
-  return fresh ? planFresh(after) : planChange(before === 'unknown' ? undefined : before, after)
 }
 
 /** Returns one transaction, or nothing when there is no change. */

@@ -5,6 +5,7 @@ import { NameTable } from './dns/names.ts'
 import { addressPart } from '../shared/ipam/index.ts'
 import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
+import { endpointsOfChangedNetworks } from './plan/network-endpoints.ts'
 import { DEFAULT_BRIDGE } from './model/names.ts'
 import type { PlaneStore } from './store.ts'
 import { RecordSet } from './plan/record-set.ts'
@@ -45,6 +46,8 @@ export class PlaneState {
   unrouted: UnroutedLinks = { ip: [], ip6: [] }
   #cluster: ClusterNetworkState | undefined
   #names: NameTable | undefined
+  /** The last table that was built, even if it is outdated. The next one takes over its unchanged networks. */
+  #lastNames: NameTable | undefined
   #newVips = new Set<string>()
   defaultBridgeName = DEFAULT_BRIDGE
   pathMtu = 1500
@@ -110,7 +113,8 @@ export class PlaneState {
   }
 
   names(): NameTable {
-    this.#names ??= new NameTable(this.model(), this.#newVips)
+    this.#names ??= new NameTable(this.model(), this.#newVips, this.#lastNames)
+    this.#lastNames = this.#names
     return this.#names
   }
 
@@ -201,9 +205,9 @@ export class PlaneState {
     after: ClusterNetworkState | undefined,
     nowMs: number,
   ): readonly string[] {
-    const liveAddresses = clusterAddresses(after)
+    const liveAddresses = clusterAddresses(endpointsOfChangedNetworks(after, before))
     const died: string[] = []
-    for (const endpoint of before?.endpoints ?? []) {
+    for (const endpoint of endpointsOfChangedNetworks(before, after)) {
       const entry = { networkId: endpoint.networkId, address: addressPart(endpoint.address), diedAtMs: nowMs }
       if (liveAddresses.has(entry) || this.#dead.has(entry)) continue
       this.#dead.add(entry)

@@ -4,10 +4,11 @@ import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import type { KernelStep, UdpPort } from './model/steps.ts'
 import { desiredLinks } from './plan/desired.ts'
+import { findPossibleClients } from './plan/flows.ts'
 import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { NO_LINKS, planLinks, routedBridges, type HostLinks, type LinkProgramme } from './plan/links.ts'
-import type { Model, SandboxRecord } from './plan/model.ts'
+import type { Model } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
 import { hostRulesInput, hostRulesInput6 } from './plan/rules-input.ts'
 import { bridgeRuleset } from './rules/bridge.ts'
@@ -306,10 +307,8 @@ export class Programmer {
 
   /** Ends flows to these addresses, on the host and in every namespace that can have some. */
   async endFlows(model: Model, flows: FlowsToEnd): Promise<void> {
-    const places = [
-      '',
-      ...model.sandboxes.filter((record) => record.ready && mayReachTasks(record)).map((record) => record.netnsPath),
-    ]
+    const clients = findPossibleClients(model, [...flows.dead, ...flows.moved, ...(flows.silent ?? [])])
+    const places = ['', ...clients.map((record) => record.netnsPath)]
     await this.#kernel.run(
       places.map((ns) => ({ do: 'flows.reset', ns, ...flows, ...(ns === '' ? { probeMark: PROBE_MARK } : {}) })),
       { continueAfterFailure: true },
@@ -323,7 +322,3 @@ export class Programmer {
 }
 
 const isTunnel = (name: string): boolean => /^vx\d+$/.test(name)
-
-function mayReachTasks(record: SandboxRecord): boolean {
-  return record.endpoints.some(({ driver }) => driver === 'overlay' || driver === 'plugin')
-}

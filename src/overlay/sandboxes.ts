@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { notFound, permissionDenied } from '../shared/base/errors.ts'
 import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
-import { namesOf } from './dns/names.ts'
+import { namesOf } from './dns/network-names.ts'
 import { checkEncryption } from './host-settings.ts'
 import type { KernelStep, KernelResult, OpenedSocket } from './model/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'

@@ -17,6 +17,8 @@ const NFNL_SUBSYS_CTNETLINK = 1
 const IPCTNL_MSG_CT_NEW = 0
 const IPCTNL_MSG_CT_GET = 1
 const IPCTNL_MSG_CT_DELETE = 2
+const IPCTNL_MSG_CT_GET_STATS = 5
+const CTA_STATS_GLOBAL_ENTRIES = 1
 const CTA_TUPLE_ORIG = 1
 const CTA_TUPLE_REPLY = 2
 const CTA_STATUS = 3
@@ -78,6 +80,18 @@ function parseTuple(data: Buffer | undefined): Tuple {
     sourcePort: proto.get(CTA_PROTO_SRC_PORT)?.readUInt16BE(0) ?? 0,
     destinationPort: proto.get(CTA_PROTO_DST_PORT)?.readUInt16BE(0) ?? 0,
   }
+}
+
+/**
+ * Returns whether the namespace has flows, by its own counter. Listing them is slow, because it reads the table of the
+ * whole machine (tens of ms with 262,144 buckets).
+ */
+export function hasFlows(socket: NetlinkSocket): boolean {
+  let count: number | undefined
+  socket.query(header(IPCTNL_MSG_CT_GET_STATS, NLM_F_ACK, EVERY_FAMILY), 'count connections', (_, payload) => {
+    count = parseAttributes(payload.subarray(4)).get(CTA_STATS_GLOBAL_ENTRIES)?.readUInt32BE(0)
+  })
+  return count !== 0
 }
 
 /** Returns all flows of the namespace whose translated destination is one of these addresses. */

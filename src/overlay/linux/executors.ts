@@ -6,7 +6,7 @@ import { ALIAS_PREFIX } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
+import { deleteFlow, destroyTcpSocket, flowsTo, hasFlows, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -95,6 +95,7 @@ const executors: Executors = {
   'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
   'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
   observe: (spaces, step) => observe(spaces, step),
+  'link.find': (spaces, step) => spaces.route(HOST_NAMESPACE).findLinks(step.address),
   'nft.check': (spaces, step) => spaces.checkRules(step.ns),
   'nft.generation': (spaces, step) => spaces.rulesGeneration(step.ns),
   'nft.settle': (spaces, step) => spaces.settleRules(step.ns, step.generation),
@@ -171,8 +172,8 @@ function forwardIpv6(): void {
 const MAX_PROBES = 10_000
 
 function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
-  if (!hasFlows(spaces, step.ns)) return
   const netfilter = spaces.netfilter(step.ns)
+  if (!hasFlows(netfilter)) return
   const dead = new Set(step.dead)
   const silent = new Set(step.silent)
   const remote: Flow[] = []
@@ -198,18 +199,6 @@ function probeClients(mark: number, flows: readonly Flow[]): void {
     for (const flow of flows.slice(0, MAX_PROBES)) probeClient(fd, flow.original)
   } finally {
     libc.close(fd)
-  }
-}
-
-/**
- * Returns whether the namespace has flows, by its own counter. Listing them is slow, because it reads the table of the
- * whole machine (tens of ms with 262,144 buckets).
- */
-function hasFlows(spaces: Namespaces, ns: string): boolean {
-  try {
-    return spaces.within(ns, () => readFileSync('/proc/sys/net/netfilter/nf_conntrack_count', 'utf8')).trim() !== '0'
-  } catch {
-    return true
   }
 }
 

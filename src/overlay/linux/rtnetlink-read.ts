@@ -10,7 +10,14 @@ import type {
   ObservedRule,
   RouteType,
 } from '../model/links.ts'
-import { attributeString, MessageWriter, NLM_F_DUMP, parseAttributes, type NetlinkSocket } from './netlink.ts'
+import {
+  attributeString,
+  MessageWriter,
+  NLM_F_ACK,
+  NLM_F_DUMP,
+  parseAttributes,
+  type NetlinkSocket,
+} from './netlink.ts'
 import {
   RTM_NEWLINK,
   RTM_GETLINK,
@@ -173,6 +180,23 @@ export function observe(socket: NetlinkSocket, depth: ObservationDepth): Observa
     neighbours: depth === 'host' ? FAMILIES.flatMap((family) => neighbours(socket, family)) : [],
     forwards: depth === 'host' ? neighbours(socket, AF_BRIDGE) : [],
   }
+}
+
+/**
+ * Returns the links that have an address.
+ *
+ * @throws the kernel's error if one of them is deleted meanwhile
+ */
+export function findLinks(socket: NetlinkSocket, address: string): readonly ObservedLink[] {
+  const all = FAMILIES.flatMap((family) => addresses(socket, family))
+  const found: ObservedLink[] = []
+  for (const { index } of all.filter((entry) => entry.address === address)) {
+    const message = new MessageWriter(RTM_GETLINK, NLM_F_ACK).u8(0).u8(0).u16(0).i32(index).u32(0).u32(0)
+    socket.query(message, `look up the link of ${address}`, (type, payload) => {
+      if (type === RTM_NEWLINK) found.push(parseLink(payload))
+    })
+  }
+  return found
 }
 
 function parseLink(payload: Buffer): ObservedLink {

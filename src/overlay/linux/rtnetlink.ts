@@ -71,7 +71,7 @@ import {
 import type { LinkChange, PortFlags, RouteOptions, RuleOptions } from '../model/links.ts'
 import { routeMessage, ruleMessage } from './rtnetlink-routes.ts'
 import { addressBytes, familyOf, macBytes } from './addresses.ts'
-import { observe } from './rtnetlink-read.ts'
+import { findLinks, observe } from './rtnetlink-read.ts'
 import type { Observation, ObservationDepth } from '../model/steps.ts'
 
 /** `linkwatch` runs at least once a second. */
@@ -94,6 +94,10 @@ export class RouteSocket {
   /** Returns the network objects of the namespace. See rtnetlink-read.ts. */
   observe(depth: ObservationDepth): Observation {
     return observe(this.#socket, depth)
+  }
+
+  findLinks(address: string): Observation['links'] {
+    return findLinks(this.#socket, address)
   }
 
   close(): void {

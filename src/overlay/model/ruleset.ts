@@ -87,27 +87,17 @@ interface ElementChanges {
   readonly additions: readonly RuleCommand[]
 }
 
-/** Cached changes from one state of a set to the next. Many namespaces need the same change. */
-const elementChangesFrom = new WeakMap<
-  RuleSetObject,
-  { readonly after: RuleSetObject; readonly changes: ElementChanges }
->()
-
 function elementChanges(set: string, before: RuleSetObject | undefined, after: RuleSetObject): ElementChanges {
-  const known = before === undefined ? undefined : elementChangesFrom.get(before)
-  if (known?.after === after) return known.changes
   const old = before?.elements ?? new Map<string, string>()
   const { declaration } = after
   const missingIn = (left: ReadonlyMap<string, string>, right: ReadonlyMap<string, string>): readonly SetElement[] =>
     sorted([...left].filter(([key, value]) => right.get(key) !== value))
   const command = (verb: 'add elements' | 'delete elements', elements: readonly SetElement[]): RuleCommand[] =>
     elements.length === 0 ? [] : [{ do: verb, set, declaration, elements }]
-  const changes = {
+  return {
     deletions: command('delete elements', missingIn(old, after.elements)),
     additions: command('add elements', missingIn(after.elements, old)),
   }
-  if (before !== undefined) elementChangesFrom.set(before, { after, changes })
-  return changes
 }
 
 const sameRules = (left: RuleChain | undefined, right: RuleChain): boolean =>

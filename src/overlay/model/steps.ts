@@ -226,6 +226,8 @@ export type KernelStep = Tolerant &
     | { readonly do: 'flows.trim'; readonly size: number; readonly owners: ReadonlyMap<string, string> }
     | { readonly do: 'neighbours.enlarge'; readonly entries: number }
     | { readonly do: 'observe'; readonly ns: string; readonly depth: ObservationDepth }
+    /** Returns the host's links that have this address. Unlike `observe`, it does not read the port of each container. */
+    | { readonly do: 'link.find'; readonly address: string }
     /** Returns one of the plane's tables as text that can be compared; '' when it does not exist. */
     | {
         readonly do: 'nft.describe'
@@ -271,6 +273,7 @@ export interface Observation {
 export type KernelResult =
   | OpenedSocket
   | Observation
+  | readonly ObservedLink[]
   | readonly number[]
   | readonly HeldSockets[]
   | readonly string[]

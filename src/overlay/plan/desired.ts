@@ -4,16 +4,7 @@ import { addressPart, isIpv4Text, prefixLengthPart } from '../../shared/ipam/cid
 import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { isHostGateway, parentName } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
-import {
-  noEntries,
-  ROUTER_ADDRESS,
-  type Forward,
-  type Neighbour,
-  type TunnelForward,
-  type BridgePlan,
-  type HostLinks,
-  type TunnelPlan,
-} from './links.ts'
+import { noEntries, ROUTER_ADDRESS, type Entries, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
 import { isEncrypted, isDefaultBridge, mtuOf, OPTION_BRIDGE_NAME, publishingEndpoint, type Model } from './model.ts'
 import {
   aliasOf,
@@ -24,7 +15,9 @@ import {
   tunnelName,
   WIREGUARD_LINK,
 } from '../model/names.ts'
+import { endpointsByNetwork, type Endpoints } from './network-endpoints.ts'
 import { RecordSet } from './record-set.ts'
+import { isSameData } from './same-data.ts'
 
 /** Returns this node's own entry among the peers. */
 export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['peers'][number] | undefined {
@@ -119,9 +112,9 @@ export function desiredLinks(model: Model): HostLinks {
     tunnels.set(tunnelName(network.vni ?? 0), tunnelPlan(model, network))
     if (model.cluster === undefined) continue
     const remote = remoteEntries(model.cluster, network, bridgeNameOf(model, network))
-    for (const entry of remote.forwards) forwards.add(entry)
-    for (const entry of remote.tunnelForwards) tunnelForwards.add(entry)
-    for (const entry of remote.neighbours) neighbours.add(entry)
+    forwards.include(remote.forwards)
+    tunnelForwards.include(remote.tunnelForwards)
+    neighbours.include(remote.neighbours)
   }
   for (const sandbox of model.sandboxes) {
     for (const endpoint of sandbox.endpoints) {
@@ -183,51 +176,54 @@ function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
   }
 }
 
-interface RemoteEntries {
-  readonly forwards: Forward[]
-  readonly tunnelForwards: TunnelForward[]
-  readonly neighbours: Neighbour[]
+/** All that decides the remote entries of a network, besides its endpoints. */
+interface RemoteFacts {
+  readonly network: NetworkDefinition
+  readonly bridge: string
+  readonly cluster: Pick<ClusterNetworkState, 'nodeId' | 'peers'>
 }
 
-/** Cached entries by cluster state and network. Sandboxes of this node do not affect them. */
-const remoteEntriesOf = new WeakMap<ClusterNetworkState, Map<string, RemoteEntries>>()
+const remoteEntriesOf = new WeakMap<Endpoints, { readonly facts: RemoteFacts; readonly entries: Entries }>()
+
+function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition, bridge: string): Entries {
+  const endpoints = endpointsByNetwork(cluster).get(network.id) ?? []
+  const facts = { network, bridge, cluster: { nodeId: cluster.nodeId, peers: cluster.peers } }
+  const known = remoteEntriesOf.get(endpoints)
+  const entries = known && isSameData(known.facts, facts) ? known.entries : planRemoteEntries(endpoints, facts)
+  remoteEntriesOf.set(endpoints, { facts, entries })
+  return entries
+}
 
 /**
  * Returns the entries for endpoints on other nodes: two forwarding entries and a neighbour each. On the ingress
  * network, the other nodes' gateways need them, too.
  */
-function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition, bridge: string): RemoteEntries {
-  const known = remoteEntriesOf.get(cluster)
-  const cached = known?.get(network.id)
-  if (cached !== undefined) return cached
+function planRemoteEntries(endpoints: Endpoints, { network, bridge, cluster }: RemoteFacts): Entries {
   const tunnel = tunnelName(network.vni ?? 0)
   const pair = network.ipv6 ? pairOf(network.subnets) : undefined
   const others = cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && isIpv4Text(peer.vtepAddress))
   const vteps = new Map(others.map((peer) => [peer.nodeId, peer.vtepAddress]))
-  const entries: RemoteEntries = { forwards: [], tunnelForwards: [], neighbours: [] }
+  const entries = noEntries()
   const add = (address: string, nodeId: string): void => {
     const vtep = vteps.get(nodeId)
     if (vtep === undefined) return
     const macAddress = macOfAddress(address)
-    entries.forwards.push({ link: tunnel, macAddress })
-    entries.tunnelForwards.push({
+    entries.forwards.add({ link: tunnel, macAddress })
+    entries.tunnelForwards.add({
       link: tunnel,
       macAddress,
       vtep,
       ...(isEncrypted(network) && { via: WIREGUARD_LINK }),
     })
-    entries.neighbours.push({ link: bridge, address, macAddress })
+    entries.neighbours.add({ link: bridge, address, macAddress })
     const address6 = pair === undefined ? undefined : pairedAddress(pair.subnet, pair.subnet6, address)
-    if (address6 !== undefined) entries.neighbours.push({ link: bridge, address: address6, macAddress })
+    if (address6 !== undefined) entries.neighbours.add({ link: bridge, address: address6, macAddress })
   }
-  for (const endpoint of cluster.endpoints)
-    if (endpoint.networkId === network.id) add(addressPart(endpoint.address), endpoint.nodeId)
+  for (const endpoint of endpoints) add(addressPart(endpoint.address), endpoint.nodeId)
   if (network.ingress) {
     for (const peer of cluster.peers)
       if (peer.ingressAddress !== undefined) add(addressPart(peer.ingressAddress), peer.nodeId)
   }
-  if (known === undefined) remoteEntriesOf.set(cluster, new Map([[network.id, entries]]))
-  else known.set(network.id, entries)
   return entries
 }
 
@@ -249,13 +245,21 @@ export interface IngressGateway {
   readonly ordinal: number
 }
 
+/** Each container on the ingress network needs this list. */
+const gatewaysOf = new WeakMap<ClusterNetworkState['peers'], readonly IngressGateway[]>()
+
 /** Returns the gateways of all nodes on the ingress network, including this node's. */
 export function ingressGateways(model: Pick<Model, 'cluster'>): readonly IngressGateway[] {
-  return (model.cluster?.peers ?? []).flatMap((peer) => {
-    if (peer.ingressAddress === undefined) return []
-    const address = addressPart(peer.ingressAddress)
-    return [{ address, macAddress: macOfAddress(address), ordinal: peer.ordinal }]
-  })
+  const peers = model.cluster?.peers ?? []
+  const gateways = gatewaysOf.get(peers) ?? peers.flatMap(toGateway)
+  gatewaysOf.set(peers, gateways)
+  return gateways
+}
+
+function toGateway({ ingressAddress, ordinal }: ClusterNetworkState['peers'][number]): readonly IngressGateway[] {
+  if (ingressAddress === undefined) return []
+  const address = addressPart(ingressAddress)
+  return [{ address, macAddress: macOfAddress(address), ordinal }]
 }
 
 export interface NetworkAddress {
@@ -264,7 +268,7 @@ export interface NetworkAddress {
 }
 
 /** Returns the addresses of the cluster's endpoints, without prefix lengths. */
-export function clusterAddresses(cluster: ClusterNetworkState | undefined): RecordSet<NetworkAddress> {
-  const addresses = cluster?.endpoints.map(({ networkId, address }) => ({ networkId, address: addressPart(address) }))
+export function clusterAddresses(endpoints: Endpoints): RecordSet<NetworkAddress> {
+  const addresses = endpoints.map(({ networkId, address }) => ({ networkId, address: addressPart(address) }))
   return new RecordSet(['networkId', 'address'], addresses)
 }

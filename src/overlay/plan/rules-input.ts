@@ -32,7 +32,7 @@ import {
   type SandboxRecord,
 } from './model.ts'
 import { directAccess, hiddenSources, passagesOf } from './publishing.ts'
-import { RecordSet } from './record-set.ts'
+import { backendsOf, endpointsByNetwork } from './network-endpoints.ts'
 import { addressWithin } from './host-addresses.ts'
 
 /** Returns the subnets of an overlay. Other drivers have none. */
@@ -59,24 +59,6 @@ function rulesBridge(model: Model, network: NetworkDefinition, family: Family): 
   }
 }
 
-type Backends = RecordSet<{ networkId: string; serviceId: string; addresses: string[] }, 'networkId' | 'serviceId'>
-
-/**
- * Returns the addresses of serving endpoints by service and network. They are sorted as text, so that equal states give
- * equal rules.
- */
-export function backendsOf(cluster: ClusterNetworkState): Backends {
-  const found: Backends = new RecordSet(['networkId', 'serviceId'])
-  for (const { networkId, serviceId, address, serving } of cluster.endpoints) {
-    if (!serving || serviceId === '') continue
-    const known = found.get({ networkId, serviceId })
-    if (known === undefined) found.add({ networkId, serviceId, addresses: [addressPart(address)] })
-    else known.addresses.push(addressPart(address))
-  }
-  for (const { addresses } of found) addresses.sort()
-  return found
-}
-
 /** Returns whether a port of the mesh is limited to some addresses of the nodes. */
 export const hasLimitedPorts = (cluster: ClusterNetworkState | undefined): boolean =>
   cluster?.services.some(({ ports }) => ports.some((port) => port.hostAddress !== undefined)) === true
@@ -86,11 +68,11 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
   const { cluster } = model
   const ingress = overlaysInUse(model).find((network) => network.ingress)
   if (cluster === undefined || ingress === undefined) return []
-  const backends = backendsOf(cluster)
+  const backends = backendsOf(endpointsByNetwork(cluster).get(ingress.id))
   return cluster.services
     .filter((service) => service.networkId === ingress.id)
     .flatMap((service) => {
-      const addresses = backends.get(service)?.addresses ?? []
+      const addresses = backends.get(service.serviceId) ?? []
       return service.ports.flatMap((port): readonly RulesMeshPort[] => {
         if (port.hostAddress === undefined) return [{ ...port, backends: addresses }]
         const hostAddress = addressWithin(port.hostAddress, model.hostAddresses ?? [])

@@ -4,7 +4,8 @@ import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.t
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
 import { RecordSet } from './record-set.ts'
-import { backendsOf } from './rules-input.ts'
+import { backendsOf, endpointsByNetwork } from './network-endpoints.ts'
+import { isSameData } from './same-data.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
 interface Vips {
@@ -26,9 +27,6 @@ type RulesByVip = RecordSet<
 const NO_VIPS: Vips = { vips: [], vips6: [] }
 
 const byAddress = (left: RulesVip, right: RulesVip): number => (left.address < right.address ? -1 : 1)
-
-const isSameList = (left: readonly string[], right: readonly string[]): boolean =>
-  left.length === right.length && left.every((each, index) => each === right[index])
 
 export class VipTable {
   #cluster: ClusterNetworkState | undefined
@@ -52,7 +50,7 @@ export class VipTable {
   }
 
   #rebuild(cluster: ClusterNetworkState): void {
-    const backends = backendsOf(cluster)
+    const endpoints = endpointsByNetwork(cluster)
     const pairs = new Map(
       [...cluster.networks, ...(cluster.templates ?? [])].map((network) => [
         network.id,
@@ -63,10 +61,10 @@ export class VipTable {
     const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
     for (const { mode, virtualAddress, serviceId, networkId } of cluster.services) {
       if (mode !== 'vip' || virtualAddress === undefined || virtualAddress === '') continue
-      const list = backends.get({ networkId, serviceId })?.addresses ?? []
+      const list = backendsOf(endpoints.get(networkId)).get(serviceId) ?? []
       const before = this.#rules.get({ networkId, virtualAddress })?.known
       const known =
-        before !== undefined && isSameList(before.backends, list)
+        before !== undefined && isSameData(before.backends, list)
           ? before
           : vipRules(virtualAddress, list, pairs.get(networkId))
       rules.add({ networkId, virtualAddress, known })

@@ -26,12 +26,16 @@ export interface RulesIngress {
   readonly serverAddress: string | undefined
 }
 
-export interface ContainerRulesInput {
-  /** Ports of the DNS server at 127.0.0.11. */
-  readonly dns: { readonly udpPort: number; readonly tcpPort: number } | undefined
+/** The part of the input that is the same for all containers on the same networks. */
+export interface Balancing {
   readonly vips: readonly RulesVip[]
   /** Addresses of ended backends. */
   readonly dead: readonly string[]
+}
+
+export interface ContainerRulesInput extends Balancing {
+  /** Ports of the DNS server at 127.0.0.11. */
+  readonly dns: { readonly udpPort: number; readonly tcpPort: number } | undefined
   readonly ingress: RulesIngress | undefined
   /** Size of the kernel's neighbour table. Undefined when the container may use any number of its entries. */
   readonly neighbourTableSize?: number | undefined
@@ -43,12 +47,15 @@ function vipChainName(address: string): string {
   return `e_v_${address.replaceAll(/[.:]/g, '_')}`
 }
 
+/** Returns whether a container's table contains `balancingRuleset`. Its other rules then do not depend on `Balancing`. */
+export function hasBalancing({ dns, ingress }: Partial<ContainerRulesInput>, { vips, dead }: Balancing): boolean {
+  return dns !== undefined || ingress !== undefined || vips.length > 0 || dead.length > 0
+}
+
 /** Returns undefined when the namespace needs no table. */
 export function containerRuleset(input: ContainerRulesInput): Ruleset | undefined {
   const builder = builderWithLimits(input, IPV4)
-  const hasVips = input.vips.length > 0
-  if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined)
-    return unlessEmpty(builder.build())
+  if (!hasBalancing(input, input)) return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV4)
   const dns =
     input.dns === undefined
@@ -87,7 +94,7 @@ const unlessEmpty = (ruleset: Ruleset): Ruleset | undefined => (ruleset.chains.s
 /** Returns the IPv6 table. It has only limits and VIPs, because DNS uses IPv4 and the mesh has no IPv6. */
 export function containerRuleset6(input: Omit<ContainerRulesInput, 'dns' | 'ingress'>): Ruleset | undefined {
   const builder = builderWithLimits(input, IPV6)
-  if (input.vips.length === 0 && input.dead.length === 0) return unlessEmpty(builder.build())
+  if (!hasBalancing({}, input)) return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV6)
   builder.chain('e_out', ['ip6 daddr vmap @e_vips'], 'type nat hook output priority -100')
   builder.chain('e_pre', ['ip6 daddr vmap @e_vips'], 'type nat hook prerouting priority -100')
@@ -117,14 +124,17 @@ function balancing(vips: readonly RulesVip[], { family, address }: FamilyWords):
   return builder
 }
 
-function addBalancing(
-  builder: RulesetBuilder,
-  input: Pick<ContainerRulesInput, 'vips' | 'dead'>,
-  words: FamilyWords,
-): void {
-  const { family: ip, address, refusal } = words
-  builder.include(balancing(input.vips, words).build())
-  builder.set('e_dead', `type ${address}`, input.dead)
+/** Returns the sets and chains of a container's table that change with the backends. */
+export function balancingRuleset({ vips, dead }: Balancing, words: FamilyWords): Ruleset {
+  const builder = new RulesetBuilder(words.family)
+  builder.include(balancing(vips, words).build())
+  builder.set('e_dead', `type ${words.address}`, dead)
+  return builder.build()
+}
+
+function addBalancing(builder: RulesetBuilder, input: Balancing, words: FamilyWords): void {
+  const { family: ip, refusal } = words
+  builder.include(balancingRuleset(input, words))
   // A packet that still has a VIP as its destination here has not been translated.
   const reject = [`${ip} daddr @e_dead goto e_reset`, `${ip} daddr vmap @e_vip_addresses`]
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', refusal])

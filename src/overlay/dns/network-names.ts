@@ -1,0 +1,141 @@
+/** Collects the names on one network. Pure. names.ts decides which of several claims a client gets. */
+import { shortId } from '../../shared/base/ids.ts'
+import { addressPart } from '../../shared/ipam/cidr.ts'
+import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
+import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
+import { endpointAddresses, hasClusterAddresses, type EndpointRecord, type SandboxRecord } from '../plan/model.ts'
+import { backendsOf, type Endpoints } from '../plan/network-endpoints.ts'
+
+/** Docker's time to live for names whose address does not change. */
+export const STABLE_TTL_S = 600
+/** Time to live for addresses of tasks and containers, which can be reused. */
+export const BRIEF_TTL_S = 5
+
+/** A lower rank wins. Hostnames also resolve before a task is healthy, because peers may need each other for that. */
+const Rank = { NAME: 0, HOSTNAME: 1, HOSTNAME_NOT_SERVING: 2 } as const
+
+export interface Claim {
+  readonly rank: (typeof Rank)[keyof typeof Rank]
+  /** Name of the stack or Compose project, if any. */
+  readonly stack: string | undefined
+  /** Whether a deployer has made the claim. */
+  readonly confined?: boolean | undefined
+  /** IPv4 and IPv6 addresses, except those that `partnerOf` computes. */
+  readonly addresses: readonly string[]
+  readonly ttlS: number
+}
+
+/** An interface of one of this node's containers. */
+export interface LocalMember extends Pick<Claim, 'stack' | 'confined'> {
+  readonly sandbox: SandboxRecord
+  readonly endpoint: EndpointRecord
+}
+
+/** All that decides the names on a network. */
+export interface NameSources {
+  readonly network: NetworkDefinition
+  readonly services: ClusterNetworkState['services']
+  /** VIPs of these services that the kernel does not translate yet. Their names have no address. */
+  readonly newVips: readonly string[]
+  readonly endpoints: Endpoints
+  readonly members: readonly LocalMember[]
+}
+
+export class NetworkNames {
+  readonly sources: NameSources
+  readonly name: string
+  readonly claims = new Map<string, Claim[]>()
+  /** Names for PTR answers, by address. */
+  readonly pointers = new Map<string, string>()
+  readonly #pair: SubnetPair | undefined
+
+  constructor(sources: NameSources) {
+    const { network, services, endpoints, members } = sources
+    this.sources = sources
+    this.name = network.name.toLowerCase()
+    this.#pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
+    for (const service of services) this.#addService(service)
+    for (const endpoint of endpoints) this.#addEndpoint(endpoint)
+    const clustered = new Set(endpoints.map(({ address }) => addressPart(address)))
+    for (const member of members) this.#addMember(member, clustered)
+  }
+
+  /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
+  partnerOf(address: string): string | undefined {
+    return this.#pair && pairedAddress(this.#pair.subnet, this.#pair.subnet6, address)
+  }
+
+  /** Hostnames do not count: a task may have its node's hostname, which other networks must still look up outside. */
+  hasName(name: string): boolean {
+    return this.claims.get(name)?.some(({ rank }) => rank === Rank.NAME) === true
+  }
+
+  #put(names: readonly string[], claim: Claim): void {
+    for (const given of names) {
+      const name = given.toLowerCase()
+      if (name === '') continue
+      const others = this.claims.get(name)
+      if (others === undefined) this.claims.set(name, [claim])
+      else others.push(claim)
+    }
+  }
+
+  #putPointer(address: string, name: string): void {
+    for (const each of [address, this.partnerOf(address)])
+      if (each !== undefined && !this.pointers.has(each)) this.pointers.set(each, name)
+  }
+
+  #addMember({ sandbox, endpoint, stack, confined }: LocalMember, clustered: ReadonlySet<string>): void {
+    const isShared = endpoint.driver === 'overlay' || hasClusterAddresses(this.sources.network)
+    const addresses = isShared ? [endpoint.address] : endpointAddresses(endpoint)
+    const claim = { stack, confined, addresses, ttlS: BRIEF_TTL_S }
+    // This node knows these names before the managers do.
+    this.#put([sandbox.hostname, shortId(sandbox.containerId)], { ...claim, rank: Rank.HOSTNAME_NOT_SERVING })
+    // The cluster's state tells which tasks are serving.
+    if (isShared && clustered.has(endpoint.address)) return
+    this.#put(namesOf(sandbox, endpoint.aliases), { ...claim, rank: Rank.NAME })
+    for (const address of addresses) this.#putPointer(address, sandbox.containerName)
+  }
+
+  #addService(service: NameSources['services'][number]): void {
+    const { endpoints, newVips } = this.sources
+    const { serviceId, stack, confined, virtualAddress: vip } = service
+    const addresses = backendsOf(endpoints).get(serviceId) ?? []
+    const tasks = { rank: Rank.NAME, stack, confined, addresses, ttlS: BRIEF_TTL_S }
+    const names = [service.name, ...service.aliases]
+    if (service.mode === 'vip' && vip !== undefined) {
+      this.#put(names, { ...tasks, addresses: newVips.includes(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
+      this.#putPointer(vip, service.name)
+    } else this.#put(names, tasks)
+    const namesOfTasks = names.map((name) => `tasks.${name}`)
+    this.#put(namesOfTasks, tasks)
+  }
+
+  #addEndpoint(endpoint: Endpoints[number]): void {
+    const { name, stack, confined, serving, hostnames = [] } = endpoint
+    const address = addressPart(endpoint.address)
+    const claim = { stack, confined, addresses: [address], ttlS: BRIEF_TTL_S }
+    const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
+    this.#put([name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
+    this.#put(hostnames, { ...claim, rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING })
+    this.#putPointer(address, name)
+  }
+}
+
+/**
+ * Returns the names by which other containers on a network find this one. The hostname of a task is left out: it
+ * has a lower rank, because its service often has the same name.
+ */
+export function namesOf(
+  {
+    containerName,
+    containerId,
+    hostname,
+    taskId,
+  }: Pick<SandboxRecord, 'containerName' | 'containerId' | 'hostname' | 'taskId'>,
+  aliases: readonly string[],
+): readonly string[] {
+  return [...new Set([containerName, ...aliases, shortId(containerId), ...(taskId === '' ? [hostname] : [])])].filter(
+    (name) => name !== '',
+  )
+}
