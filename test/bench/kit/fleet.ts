@@ -4,6 +4,7 @@
  *
  *     node fleet.ts <worker token> <how many> <manager address> …
  */
+import { randomInt } from 'node:crypto'
 import { Worker } from 'node:worker_threads'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Assignments } from '../../../proto/gen/dispatcher.ts'
@@ -73,6 +74,8 @@ function heartbeatsOf(nodeId: string): Heartbeats {
 /** A worker without containers, driven by a real agent. */
 class SimulatedNode implements AgentWorker {
   readonly #nodeId: string
+  /** Real nodes write forwarding entries for this address. Nothing answers there. */
+  readonly #dataPathAddress = `198.19.${randomInt(1, 255)}.${randomInt(1, 255)}`
   readonly #agent: Agent
   readonly #reporter = new StatusReporter(systemClock(), MERGE_MS)
   readonly #known = new Set<string>()
@@ -108,7 +111,8 @@ class SimulatedNode implements AgentWorker {
   }
 
   describe(): Promise<NodeDescription> {
-    return Promise.resolve(NodeDescription.fromPartial({ ...DESCRIPTION, hostname: this.#nodeId }))
+    const own = { hostname: this.#nodeId, dataPathAddress: this.#dataPathAddress }
+    return Promise.resolve(NodeDescription.fromPartial({ ...DESCRIPTION, ...own }))
   }
 
   seenStoreIndex(): number {
