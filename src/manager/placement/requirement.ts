@@ -53,18 +53,16 @@ export class GroupKeys {
 export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint' | 'networks'>): Requirement {
   const spec = task.spec
   const placement = spec?.placement
-  const reservations = spec?.resources?.reservations
   const { mounts = [], devices = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  const { cpu, memory, hostPorts } = toHeld(task)
   const asked = {
-    cpu: reservations?.nanoCpus ?? 0,
-    memory: reservations?.memoryBytes ?? 0,
-    generic: reservations?.generic ?? [],
+    cpu,
+    memory,
+    generic: spec?.resources?.reservations?.generic ?? [],
     devices: [...(spec?.resources?.devices ?? []), ...requestsAmong(devices.map(({ pathOnHost }) => pathOnHost))],
     constraints: (placement?.constraints ?? []).map(readConstraint),
     platforms: placement?.platforms ?? [],
-    hostPorts: (task.endpoint?.ports ?? [])
-      .filter((port) => port.mode === PublishMode.HOST && port.publishedPort !== 0)
-      .map((port) => `${port.protocol}/${port.publishedPort}`),
+    hostPorts,
     maxReplicasPerNode: placement?.maxReplicasPerNode ?? 0,
     spreadOver: (placement?.preferences ?? [])
       .map((preference) => preference.spreadDescriptor)
@@ -77,6 +75,18 @@ export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint'
     networkIds: task.networks.map((attachment) => attachment.networkId),
   }
   return { serviceId: task.serviceId, shape: JSON.stringify(asked), ...asked }
+}
+
+/** Returns what a task takes from its node. This is far cheaper than the whole requirement. */
+export function toHeld({ spec, endpoint }: Pick<Task, 'spec' | 'endpoint'>): Pick<Requirement, 'cpu' | 'memory' | 'hostPorts'> {
+  const reservations = spec?.resources?.reservations
+  return {
+    cpu: reservations?.nanoCpus ?? 0,
+    memory: reservations?.memoryBytes ?? 0,
+    hostPorts: (endpoint?.ports ?? [])
+      .filter((port) => port.mode === PublishMode.HOST && port.publishedPort !== 0)
+      .map((port) => `${port.protocol}/${port.publishedPort}`),
+  }
 }
 
 /**

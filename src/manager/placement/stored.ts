@@ -12,7 +12,7 @@ import { networkPluginOf } from '../../shared/base/plugin-names.ts'
 import type { ReadView } from '../store/index.ts'
 import { checksFor, firstRefusal, type ClusterFacts, type NodeCheck, type NodeRoom } from './filters.ts'
 import { computeFreeResources } from './generic-resources.ts'
-import { toRequirement } from './requirement.ts'
+import { toHeld, toRequirement } from './requirement.ts'
 
 /** Returns true if the node is up and accepts new tasks. */
 export function takesTasks(node: Node): boolean {
@@ -92,7 +92,7 @@ export function memoryForTasks({ description }: Node): number {
 
 function toRoom(node: Node, tasks: readonly Task[]): NodeRoom {
   const { nanoCpus = 0, generic = [] } = node.description?.resources ?? {}
-  const held = tasks.map(toRequirement)
+  const held = tasks.map(toHeld)
   return {
     node,
     ready: takesTasks(node),

@@ -21,13 +21,13 @@ export function hasBtrfs(node: Node): boolean {
 }
 
 /** Returns the ids of the volumes of each group that the node owns. */
-export function findGroups(view: ReadView, ownerId: string): readonly (readonly string[])[] {
+export function findGroups(view: ReadView, ownerId: string, findUsers: FindUsers): readonly (readonly string[])[] {
   const owned = view
     .byName('volume', volumeKeys.node(ownerId))
     .filter((each) => each.nodeId === ownerId && isReplicated(each))
   const groups = new Map(owned.map(({ id }) => [id, [id]]))
   for (const volume of owned) {
-    const tasks = findUsers(view, volume)
+    const tasks = findUsers(volume)
     // Without a service, as after `stack rm`, the volumes stay together.
     const partners = tasks.length > 0 ? tasks.flatMap(({ volumeIds }) => volumeIds) : [volume.replication?.terms?.group]
     for (const partner of partners) {
@@ -42,18 +42,27 @@ export function findGroups(view: ReadView, ownerId: string): readonly (readonly 
 }
 
 /** Returns the tasks that use the volume. For a slot without a running task, that is the last one that it had. */
-function findUsers(view: ReadView, { id, claims }: Volume): readonly Task[] {
-  const services = claims.flatMap(({ serviceName }) => view.byName('service', serviceName))
-  return services.flatMap(({ id: serviceId }) => {
-    const assigned = [...view.tasks({ serviceId })].filter(({ volumeIds }) => volumeIds.length > 0)
-    return [...Map.groupBy(assigned, ({ slot }) => slot).values()]
-      .flatMap((tasks) => {
-        const live = tasks.filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
-        const byAge = (left: Task, right: Task): number =>
-          (left.meta?.createdAtMs ?? 0) - (right.meta?.createdAtMs ?? 0)
-        return live.length > 0 ? live : tasks.sort(byAge).slice(-1)
+type FindUsers = (volume: Volume) => readonly Task[]
+
+/** Reads the tasks of each service only once, however many volumes it has. Do not use the result after a change. */
+export function createUserFinder(view: ReadView): FindUsers {
+  const byService = new Map<string, readonly Task[]>()
+  return ({ id, claims }) =>
+    claims
+      .flatMap(({ serviceName }) => view.byName('service', serviceName))
+      .flatMap((service) => {
+        const users = byService.get(service.id) ?? listUsers(view, service.id)
+        byService.set(service.id, users)
+        return users.filter(({ volumeIds }) => volumeIds.includes(id))
       })
-      .filter(({ volumeIds }) => volumeIds.includes(id))
+}
+
+function listUsers(view: ReadView, serviceId: string): readonly Task[] {
+  const assigned = [...view.tasks({ serviceId })].filter(({ volumeIds }) => volumeIds.length > 0)
+  const byAge = (left: Task, right: Task): number => (left.meta?.createdAtMs ?? 0) - (right.meta?.createdAtMs ?? 0)
+  return [...Map.groupBy(assigned, ({ slot }) => slot).values()].flatMap((tasks) => {
+    const live = tasks.filter(({ desiredState }) => desiredState <= TaskState.COMPLETE)
+    return live.length > 0 ? live : tasks.sort(byAge).slice(-1)
   })
 }
 
@@ -81,20 +90,21 @@ export interface Surroundings {
   /** The store's time. */
   readonly wallMs: number
   readonly needs: Pick<CopyNeeds, 'findLack'>
+  readonly findUsers: FindUsers
 }
 
 /** Returns undefined if the volumes no longer form a group. */
 export function toGroup(
   view: ReadView,
   volumeIds: readonly string[],
-  { nodes, voters, wallMs, needs }: Surroundings,
+  { nodes, voters, wallMs, needs, findUsers }: Surroundings,
 ): protocol.Group | undefined {
   const volumes = volumeIds.flatMap((id) => view.get('volume', id) ?? []).filter(isReplicated)
   const ownerId = volumes[0]?.nodeId
   if (ownerId === undefined || volumes.filter(({ nodeId }) => nodeId === ownerId).length < volumeIds.length)
     return undefined
   const options = volumes.map(readOptions)
-  const tasks = volumes.flatMap((volume) => findUsers(view, volume))
+  const tasks = volumes.flatMap(findUsers)
   const operation = volumes.find((volume) => volume.operation)?.operation
   return {
     volumes: volumes.map(({ id, epoch, replication: record }, index) => ({

@@ -11,7 +11,7 @@ import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { abortOperation, startOperation } from '../volumes/operations.ts'
-import { describeNodes, findGroups, isReplicated, toGroup, type Surroundings } from './groups.ts'
+import { createUserFinder, describeNodes, findGroups, isReplicated, toGroup, type Surroundings } from './groups.ts'
 import { CopyNeeds } from './needs.ts'
 
 /** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
@@ -126,8 +126,9 @@ export class ReplicationLoop extends RoundLoop {
     view: ReadView,
     volume: Volume,
   ): { readonly group: Group; readonly sightings: readonly Sighting[] } | undefined {
-    const volumeIds = findGroups(view, volume.nodeId).find((ids) => ids.includes(volume.id)) ?? []
-    const group = toGroup(view, volumeIds, this.#survey(view))
+    const around = this.#survey(view)
+    const volumeIds = findGroups(view, volume.nodeId, around.findUsers).find((ids) => ids.includes(volume.id)) ?? []
+    const group = toGroup(view, volumeIds, around)
     return group && { group, sightings: this.#need().arbiter.sight(group, this.#components.clock.monotonicMs()) }
   }
 
@@ -150,7 +151,7 @@ export class ReplicationLoop extends RoundLoop {
       return sinceMs === undefined ? undefined : nowMs - sinceMs
     })
     const voters = raft.status().members.flatMap(({ voter, nodeId }) => (voter ? [nodeId] : []))
-    return { nodes, voters, wallMs: store.clock.wallMs(), needs: this.#need().needs }
+    return { nodes, voters, wallMs: store.clock.wallMs(), needs: this.#need().needs, findUsers: createUserFinder(view) }
   }
 
   /** Reviews all groups of these volumes' owners. Only those that change get a transaction. */
@@ -160,7 +161,8 @@ export class ReplicationLoop extends RoundLoop {
     const { arbiter } = this.#need()
     const changing = store.view((view) => {
       const around = this.#survey(view)
-      const groups = [...new Set(volumes.map(({ nodeId }) => nodeId))].flatMap((ownerId) => findGroups(view, ownerId))
+      const ownerIds = new Set(volumes.map(({ nodeId }) => nodeId))
+      const groups = [...ownerIds].flatMap((ownerId) => findGroups(view, ownerId, around.findUsers))
       return groups.filter((volumeIds) => {
         const group = toGroup(view, volumeIds, around)
         if (group === undefined) return false

@@ -43,13 +43,20 @@ export function groupOf(view: ReadView, first: Volume): VolumeGroup {
   for (const volume of volumes.values()) {
     const slots = slotsOf(view, volume)
     for (const other of neighbours)
-      if (other.claims.length > 0 && !volumes.has(other.id) && !slots.isDisjointFrom(slotsOf(view, other)))
+      if (!volumes.has(other.id) && shareClaim(volume, other) && !slots.isDisjointFrom(slotsOf(view, other)))
         volumes.set(other.id, other)
   }
   const members = [...volumes.values()]
   const services = [...new Set(members.flatMap((volume) => servicesUsing(view, volume)))]
   const tasks = services.flatMap((service) => wantedTasks(view, service, members))
   return { owner: view.get('node', first.nodeId), volumes: members, services, tasks }
+}
+
+/** Returns true if one slot claims both volumes. This is far cheaper than `slotsOf`, and rules out most neighbours. */
+function shareClaim(volume: Volume, other: Volume): boolean {
+  return volume.claims.some(({ serviceName, slots }) =>
+    slotsClaiming(other, serviceName).some((slot) => slots.includes(slot)),
+  )
 }
 
 /** Returns the slots that need the volume, as `service.slot`. Those of a removed service may come back. */

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toGroup } from '../../../../src/manager/replication/groups.ts'
+import { createUserFinder, toGroup } from '../../../../src/manager/replication/groups.ts'
 import { storeWith, volume } from '../../manager/volumes/world.ts'
 
 async function findObstacle(claims: Record<string, readonly number[]>): Promise<string | undefined> {
   const store = await storeWith({ volumes: [volume('data@a', claims, { driver: { name: 'replicated' } })] })
   return store.view((view) =>
-    toGroup(view, ['data@a'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' } }),
+    toGroup(view, ['data@a'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' }, findUsers: createUserFinder(view) }),
   )?.obstacle
 }
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Replication } from '../../../../proto/gen/objects.ts'
 import { OwnerReport } from '../../../../proto/gen/replication.ts'
-import { describeNodes, toGroup } from '../../../../src/manager/replication/groups.ts'
+import { createUserFinder, describeNodes, toGroup } from '../../../../src/manager/replication/groups.ts'
 import { commitOperation } from '../../../../src/manager/volumes/operations.ts'
 import { Arbiter } from '../../../../src/shared/replication/index.ts'
 import { storeWith, volume } from '../../manager/volumes/world.ts'
@@ -23,7 +23,7 @@ async function recordAfter($case: 'restore' | 'move', recoveredAtMs: number): Pr
         nodes: describeNodes(view, () => undefined),
         voters: [],
         wallMs: 0,
-        needs: { findLack: () => '' },
+        needs: { findLack: () => '' }, findUsers: createUserFinder(view),
       })!
       const record = arbiter.review(group, 0).records.get(ID)
       if (record) view.update('volume', { ...view.get('volume', ID)!, replication: record })

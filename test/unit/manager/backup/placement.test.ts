@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DataOrigin, Node, NodeDescription } from '../../../../proto/gen/objects.ts'
 import { FoundVolume } from '../../../../proto/gen/volumes.ts'
-import { toGroup } from '../../../../src/manager/replication/groups.ts'
+import { createUserFinder, toGroup } from '../../../../src/manager/replication/groups.ts'
 import { writeFound } from '../../../../src/manager/volumes/reports.ts'
 import { scene, volume } from './scene.ts'
 
@@ -32,7 +32,7 @@ test('the data that a failover has kept gets copies only where the volume may be
     writeFound(view, Node.create({ id: 'lost' }), found, () => 'kept')
   })
   store.view((view) => {
-    const group = toGroup(view, ['kept'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' } })!
+    const group = toGroup(view, ['kept'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' }, findUsers: createUserFinder(view) })!
     assert.deepEqual([group.suits('a'), group.suits('b')], [true, false])
   })
 })
