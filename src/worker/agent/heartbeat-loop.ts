@@ -47,6 +47,8 @@ export class HeartbeatLoop {
   readonly #roundTrip = new RoundTrip()
   /** When the unanswered heartbeats were sent, oldest first. Silence ends the stream before this grows long. */
   #sentMs: number[] = []
+  /** The last answer that was reported for this target. */
+  #reported: HeartbeatReport | undefined
   #client: DispatcherLink | undefined
   #timers: Timer[] = []
   #target: HeartbeatTarget | undefined
@@ -69,6 +71,7 @@ export class HeartbeatLoop {
     this.stop()
     this.#target = target
     this.#sentMs = []
+    this.#reported = undefined
     const client = this.#connect(target.address, target.credentials)
     this.#client = client
     const stream = client.heartbeat()
@@ -97,13 +100,7 @@ export class HeartbeatLoop {
         periodMs = reply.periodMs
         pace()
       }
-      if (current())
-        this.#report({
-          sessionId: target.sessionId,
-          kind: reply.healthy ? 'healthy' : 'unhealthy',
-          reason: reply.reason,
-          roundTripMs: this.#roundTrip.ms,
-        })
+      if (current()) this.#reportAnswer(target, reply)
     })
     stream.on('error', (error: Error) => lost(messageOf(error)))
     stream.on('end', () => lost('the stream ended'))
@@ -120,6 +117,14 @@ export class HeartbeatLoop {
           lost(`no answer for ${Math.round(nowMs - answeredMs)} ms`)
       }),
     ]
+  }
+
+  /** Each report wakes the main thread, so good news is not repeated. Bad news is: the agent then looks for a leader again. */
+  #reportAnswer({ sessionId }: HeartbeatTarget, { healthy, reason }: HeartbeatReply): void {
+    const roundTripMs = this.#roundTrip.ms
+    if (healthy && this.#reported?.kind === 'healthy' && this.#reported.roundTripMs === roundTripMs) return
+    this.#reported = { sessionId, kind: healthy ? 'healthy' : 'unhealthy', reason, roundTripMs }
+    this.#report(this.#reported)
   }
 
   #beat(stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>, target: HeartbeatTarget): void {

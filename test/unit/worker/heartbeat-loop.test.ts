@@ -54,6 +54,32 @@ test('a reply with a new period takes effect at once', async () => {
   loop.stop()
 })
 
+test('every unhealthy answer is reported, and a healthy one only if it is news for the session', () => {
+  const { wire, loop, reports } = beating(500)
+  for (const healthy of [true, true, false, false, true, true]) wire.answer({ periodMs: 500, healthy, reason: '' })
+  loop.follow({ address: 'm', sessionId: 'next', periodMs: 500, timeoutMs: 3_000, credentials: undefined })
+  wire.answer({ periodMs: 500, healthy: true, reason: '' })
+  assert.deepEqual(
+    reports.map(({ sessionId, kind }) => `${sessionId} ${kind}`),
+    ['s healthy', 's unhealthy', 's unhealthy', 's healthy', 'next healthy'],
+  )
+  loop.stop()
+})
+
+test('a new round trip is reported while the manager stays healthy', async () => {
+  const { wire, clock, loop, reports } = beating(500)
+  for (let beat = 0; beat < 20; beat += 1) {
+    await clock.advance(100)
+    wire.answer({ periodMs: 500, healthy: true, reason: '' })
+    await clock.advance(400)
+  }
+  assert.deepEqual(
+    reports.map(({ roundTripMs }) => roundTripMs),
+    [0, 100],
+  )
+  loop.stop()
+})
+
 test('a long period does not cause a timeout between heartbeats', async () => {
   const { wire, clock, loop, reports } = beating(4_000)
   wire.answer({ periodMs: 4_000, healthy: true, reason: '' })
