@@ -4,8 +4,8 @@
  * No lines are lost. Until conmon has created the new file, it writes to the renamed one. That file is not renamed
  * again or compressed before the new one exists.
  */
-import { createReadStream, createWriteStream } from 'node:fs'
-import { rename, stat, unlink } from 'node:fs/promises'
+import { createReadStream, createWriteStream, existsSync, statSync } from 'node:fs'
+import { rename, unlink } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { ignoreErrno, systemErrorCode } from '../../shared/base/errors.ts'
@@ -26,10 +26,8 @@ export async function maybeRotate(
   beforeDelete?: BeforeDelete,
 ): Promise<boolean> {
   if (plan.maxBytes === undefined) return false
-  const size = await stat(path).then(
-    (found) => found.size,
-    () => undefined,
-  )
+  // conmon has the file open, so this needs no disk. An asynchronous call would wake two threads for each container.
+  const size = statSync(path, { throwIfNoEntry: false })?.size
   if (size === undefined) {
     // An earlier rotation was interrupted, or conmon has not created the new file yet.
     await reopenLog(bundle)
@@ -38,7 +36,7 @@ export async function maybeRotate(
   const full = size >= plan.maxBytes
   try {
     // The newest rotated file is complete, because conmon writes to a new one.
-    if (plan.compress) await compressFile(`${path}.1`)
+    if (plan.compress && existsSync(`${path}.1`)) await compressFile(`${path}.1`)
   } finally {
     // Rotate even when compression fails: on a full disk, the limit matters most.
     if (full) {
