@@ -24,11 +24,14 @@ export function toSecureOptions({ ca, certificate, privateKey }: NodeCredentials
   }
 }
 
+/** A client computes a key only for the first of these. With the default list, it computes others that no node chooses. */
+const KEY_EXCHANGES = 'X25519MLKEM768:X25519'
+
 /** A context takes as long to create as a handshake, and a manager connects to every node for one question. */
 const contexts = new WeakMap<NodeCredentials, SecureContext>()
 
 function toSecureContext(credentials: NodeCredentials): SecureContext {
-  const context = contexts.get(credentials) ?? createSecureContext(toSecureOptions(credentials))
+  const context = contexts.get(credentials) ?? createSecureContext({ ...toSecureOptions(credentials), ecdhCurve: KEY_EXCHANGES })
   contexts.set(credentials, context)
   return context
 }
