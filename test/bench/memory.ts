@@ -101,8 +101,7 @@ for (const engine of [ours, peer]) {
   await engine.docker('swarm', 'init', '--advertise-addr', engine.host.address)
   await service(engine, pair.image, 'node.role==manager')
 }
-const manager = await measureNode('s', ours, ours)
-const dockerd = await measureNode('s', peer, peer)
+const [manager, dockerd] = await Promise.all([measureNode('s', ours, ours), measureNode('s', peer, peer)])
 await scale(ours, 's', 0, [ours])
 const worker = await pair.addEssaimd()
 await worker.docker(

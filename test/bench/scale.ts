@@ -2,7 +2,7 @@
  * Measures what grows with a cluster of real daemons and containers, at a quarter, a half and the full size.
  *
  *     npm run bench -- scale [--json] [--nodes 30] [--services 300] [--tasks 2000] [--seconds 60] [--rounds 3]
- *                            [--shares 0.25,0.5,1] [--plot out/bench/scale.svg]
+ *                            [--shares 0.25,0.5,1] [--plot out/bench/scale.svg] [--only-idle]
  *
  * Each size is a new cluster with three managers and at least one worker. Each stack has ten services and a network. Every
  * third service has a route, and every tenth a volume. A dashboard is open on the leader. The idle figures cover essaimd, the
@@ -32,6 +32,7 @@ const { values: options } = parseArgs({
     services: { type: 'string', default: '300' },
     tasks: { type: 'string', default: '2000' },
     seconds: { type: 'string', default: '60' },
+    'only-idle': { type: 'boolean' },
     rounds: { type: 'string', default: '3' },
     shares: { type: 'string', default: '0.25,0.5,1' },
     plot: { type: 'string', default: join(ROOT, 'out/bench/scale.svg') },
@@ -228,6 +229,7 @@ async function measure(size: Size): Promise<readonly Row[]> {
   const page = await browser.open(await dashboard.link())
   await page.locator('[data-task]').first().waitFor()
   const idle = await measureIdle({ leader: [leader], worker: cluster.hosts.slice(MANAGERS.length) })
+  if (options['only-idle'] === true) return idle
   const commands = await measureCommands(leader, size.tasks)
   return [...idle, start, ...work, ...commands, ...(await measureRecovery(cluster, size.tasks))]
 }

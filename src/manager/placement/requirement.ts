@@ -78,7 +78,10 @@ export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint'
 }
 
 /** Returns what a task takes from its node. This is far cheaper than the whole requirement. */
-export function toHeld({ spec, endpoint }: Pick<Task, 'spec' | 'endpoint'>): Pick<Requirement, 'cpu' | 'memory' | 'hostPorts'> {
+export function toHeld({
+  spec,
+  endpoint,
+}: Pick<Task, 'spec' | 'endpoint'>): Pick<Requirement, 'cpu' | 'memory' | 'hostPorts'> {
   const reservations = spec?.resources?.reservations
   return {
     cpu: reservations?.nanoCpus ?? 0,

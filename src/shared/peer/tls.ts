@@ -31,7 +31,8 @@ const KEY_EXCHANGES = 'X25519MLKEM768:X25519'
 const contexts = new WeakMap<NodeCredentials, SecureContext>()
 
 function toSecureContext(credentials: NodeCredentials): SecureContext {
-  const context = contexts.get(credentials) ?? createSecureContext({ ...toSecureOptions(credentials), ecdhCurve: KEY_EXCHANGES })
+  const context =
+    contexts.get(credentials) ?? createSecureContext({ ...toSecureOptions(credentials), ecdhCurve: KEY_EXCHANGES })
   contexts.set(credentials, context)
   return context
 }

@@ -14,7 +14,8 @@ import { median, ratioOf, row, type Row } from './rows.ts'
 const IMAGE = 'essaim/demo:1'
 const PGBENCH_SECONDS = 15
 const IDLE_VOLUMES = 100
-const IDLE_SECONDS = 48
+/** A whole minute, because some work is done once in each. */
+const IDLE_SECONDS = 60
 
 async function startCluster(): Promise<TestCluster> {
   const cluster = await TestCluster.start({ name: 'brepl', prefix: '198.18.148', hosts: ['m1', 'w1', 'w2'] })

@@ -6,7 +6,13 @@ import { storeWith, volume } from '../../manager/volumes/world.ts'
 async function findObstacle(claims: Record<string, readonly number[]>): Promise<string | undefined> {
   const store = await storeWith({ volumes: [volume('data@a', claims, { driver: { name: 'replicated' } })] })
   return store.view((view) =>
-    toGroup(view, ['data@a'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' }, findUsers: createUserFinder(view) }),
+    toGroup(view, ['data@a'], {
+      nodes: new Map(),
+      voters: [],
+      wallMs: 0,
+      needs: { findLack: () => '' },
+      findUsers: createUserFinder(view),
+    }),
   )?.obstacle
 }
 

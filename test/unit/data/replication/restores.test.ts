@@ -23,7 +23,8 @@ async function recordAfter($case: 'restore' | 'move', recoveredAtMs: number): Pr
         nodes: describeNodes(view, () => undefined),
         voters: [],
         wallMs: 0,
-        needs: { findLack: () => '' }, findUsers: createUserFinder(view),
+        needs: { findLack: () => '' },
+        findUsers: createUserFinder(view),
       })!
       const record = arbiter.review(group, 0).records.get(ID)
       if (record) view.update('volume', { ...view.get('volume', ID)!, replication: record })

@@ -32,7 +32,13 @@ test('the data that a failover has kept gets copies only where the volume may be
     writeFound(view, Node.create({ id: 'lost' }), found, () => 'kept')
   })
   store.view((view) => {
-    const group = toGroup(view, ['kept'], { nodes: new Map(), voters: [], wallMs: 0, needs: { findLack: () => '' }, findUsers: createUserFinder(view) })!
+    const group = toGroup(view, ['kept'], {
+      nodes: new Map(),
+      voters: [],
+      wallMs: 0,
+      needs: { findLack: () => '' },
+      findUsers: createUserFinder(view),
+    })!
     assert.deepEqual([group.suits('a'), group.suits('b')], [true, false])
   })
 })
