@@ -1,6 +1,6 @@
 /**
  * Calls the methods of a database on a thread of its own, so that a slow disk or query does not delay essaimd. A thread
- * costs about 10 MB, so it starts at the first call, and its owner may end it.
+ * costs about 10 MB, so it runs only while it is used.
  */
 import { Worker } from 'node:worker_threads'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'

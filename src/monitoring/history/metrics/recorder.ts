@@ -22,10 +22,7 @@ export interface RecorderComponents {
 }
 
 const SAMPLES_PER_MINUTE = MINUTE_MS / SAMPLE_MS
-/**
- * Queries make the thread large, so it ends this long after the last one: an open dashboard soon asks again. A thread
- * that only writes stays, because its start costs far more than a write.
- */
+/** The thread stays this long after a query, because an open dashboard soon asks again. */
 const LINGER_MS = 25_000
 /** Managers copy a minute one sample after its end, when all nodes have measured it. */
 const COPY_AT = 1
@@ -48,7 +45,7 @@ export class MetricsRecorder {
   #recent: readonly Sample[] = []
   #unsaved: readonly Sample[] = []
   readonly #saves = new SerialQueue()
-  #lingerUntilMs = Infinity
+  #lingerUntilMs = 0
   #reads = 0
   /** The reasons of the failures since the last successful write. */
   #failures: readonly string[] = []
@@ -79,8 +76,6 @@ export class MetricsRecorder {
     this.sampler = new Sampler()
     this.#recent = []
     this.#failures = []
-    // A tick that is still writing then ends the thread.
-    this.#lingerUntilMs = 0
     const limit = this.#components.clock.after(LAST_SAVE_MS, () => void this.#database?.stop())
     await this.#save()
     limit.clear()
@@ -126,13 +121,12 @@ export class MetricsRecorder {
     await this.#sample((tick - 1) * SAMPLE_MS)
     if (tick % SAMPLES_PER_MINUTE === COPY_AT || this.#unsaved.length > SAMPLES_PER_MINUTE) {
       const isCopyDue = tick % SAMPLES_PER_MINUTE === COPY_AT && node()?.isManager === true
+      // One start of the thread serves both.
       const copies = isCopyDue ? await this.#askMinutes((tick - COPY_AT) * SAMPLE_MS - MINUTE_MS) : []
       await this.#save()
       if (this.#timer !== undefined) await this.#write('copy', copies)
     }
-    if (clock.monotonicMs() < this.#lingerUntilMs) return
-    this.#lingerUntilMs = Infinity
-    await this.#database?.release()
+    if (clock.monotonicMs() >= this.#lingerUntilMs) await this.#database?.release()
   }
 
   async #sample(startMs: number): Promise<void> {
