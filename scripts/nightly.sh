@@ -17,7 +17,7 @@ seeds() { echo "--seeds $seed..$((seed + $1 * minutes))"; }
 run_tests='npm test -- --complete --no-repeat'
 
 STEPS=(
-  sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc apps apps-runc
+  sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc escape-unchecked apps apps-runc
   slowest-data slowest-stacks slowest-cluster
   long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles
 )
@@ -53,7 +53,7 @@ command_of() {
     dockerfiles) echo "FIRST_SEED=$seed CASES=$((30 * minutes)) test/kit/own-machine.sh dockerfiles-$seed node --test test/integration/daemon/dockerfiles.test.ts" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
-    escape-runc | apps) echo "$seeded $run_tests $1" ;;
+    escape-* | apps) echo "$seeded $run_tests $1" ;;
     apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests apps" ;;
     slowest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
     long-*) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) $run_tests $(files_of "$1")" ;;

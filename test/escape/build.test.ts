@@ -9,7 +9,7 @@ import { after, before, describe, test } from 'node:test'
 import { fileNameOf } from '../../src/engine/build/context.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
-import { AttackedHost } from './attacked-host.ts'
+import { AttackedHost, HAS_CHECKS } from './attacked-host.ts'
 
 const host = new AttackedHost('b')
 const { machine, daemon } = host
@@ -79,7 +79,7 @@ describe('a name that leads out of its folder', () => {
     const name = `${climbing}/document`
     const text = await build(`FROM scratch\nCOPY <<${name} /x/\nevil\n${name}\n`)
     assert.deepEqual(readdirSync(outside), [])
-    assert.match(text, /must be a file name without a path/)
+    assert.match(text, HAS_CHECKS ? /must be a file name without a path/ : /ENOENT/)
   })
 
   test('a build writes nothing outside its folder through the name of a file from the web', async () => {

@@ -1,55 +1,27 @@
 /**
- * The proof of the sandbox: essaimd without its checks of paths still leaves the host unread and unchanged.
- *
- * The real build has no switch for this, so the test edits a copy of dist/. A second copy also has a hole in the sandbox.
- * Every attack must succeed there, which shows that the checks are gone and that the attack is real.
+ * Shows that the build of `npm test -- escape-unchecked` has really lost its checks. Each attack here passes one of them.
+ * It must be harmless on that build, and succeed on one that also has a hole in the sandbox and seals no trees.
  */
 import assert from 'node:assert/strict'
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { randomUUID } from 'node:crypto'
+import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
 import { AttackedHost } from './attacked-host.ts'
+import { editBuild, WITHOUT_CHECKS, type Edit } from './unchecked-build.ts'
 
-const PRODUCT = join(import.meta.dirname, '../..')
 const SECRET = 'only-on-the-host'
 const host = new AttackedHost('u')
 const { daemon } = host
 const outside = host.path('outside')
 const climbing = '../'.repeat(16) + outside.slice(1)
 
-/** Statements that are put at the start of functions, by the function's name. */
-type Edits = Readonly<Record<string, string>>
-
-const WITHOUT_CHECKS: Edits = {
-  openInRoot: `return require('node:fs').openSync('/proc/self/fd/' + arguments[0] + '/' + arguments[1], arguments[2])`,
-  resolveInRoot: 'return arguments[1]',
-  innerPath: 'return arguments[0]',
-  splitEntryPath: `return arguments[0].split('/').filter((name) => name !== '' && name !== '.')`,
-}
-const WITH_HOLE: Edits = {
-  maybeClone: 'return undefined',
-  prepareSandbox: `arguments[0].mounts = [...(arguments[0].mounts ?? []), { source: '${outside}', target: '${outside}', writable: true }]`,
-}
-
-/** Returns the folder of the new build. */
-function editBuild(name: string, edits: Edits): string {
-  const dist = host.path(`${name}/dist`)
-  cpSync(join(PRODUCT, 'dist'), dist, { recursive: true, filter: (path) => !/\.map$|compile-cache/.test(path) })
-  for (const each of ['node_modules', 'package.json']) symlinkSync(join(PRODUCT, each), join(dist, '..', each))
-  const start = new RegExp(`^function (${Object.keys(edits).join('|')})\\d*\\(.*\\) \\{$`, 'gm')
-  const edited: string[] = []
-  // The chunks have the code that essaimd shares with its helpers.
-  for (const file of readdirSync(dist).filter((each) => each.startsWith('chunk-'))) {
-    const code = readFileSync(join(dist, file), 'utf8').replace(start, (line, found: string) => {
-      edited.push(found)
-      return `${line} ${edits[found]};`
-    })
-    writeFileSync(join(dist, file), code)
-  }
-  assert.deepEqual(edited.sort(), Object.keys(edits).sort())
-  return dist
-}
+const HOLE = JSON.stringify({ source: outside, target: outside, writable: true })
+const WITH_HOLE: readonly Edit[] = [
+  ['runtime/userns/kernel.ts', 'maybeCloneMount', 'return undefined'],
+  ['runtime/confined/launcher.ts', 'prepareSandbox', `arguments[0].mounts = [...(arguments[0].mounts ?? []), ${HOLE}]`],
+]
 
 const file = (name: string): RawMember => ({ name: 'file', data: 'evil', pax: { path: name } })
 const link = (name: string, linkpath: string): RawMember => ({ name, type: '2', pax: { linkpath } })
@@ -67,26 +39,33 @@ async function readVolume(path: string): Promise<string> {
 }
 
 const containers = { running: '', stopped: '' }
+const archive = (id: string, path: string): string => `/containers/${id}/archive?path=${path}`
+/** A folder with so many files is packed by essaimd, and not copied by the helper. */
+const MANY_FILES = Array.from({ length: 200 }, (_, at) => file(`many/${at}`))
+
 /** Each returns what the attacker sees. */
-const attacks: Record<string, () => Promise<string>> = {
+const attacks: Readonly<Record<string, () => Promise<string>>> = {
   'a layer has a name with ..': () => importLayer(file(`${climbing}/new`)),
-  'a context has a name with ..': () => build('', file(`${climbing}/new`)),
+  'a layer writes through a link': () => importLayer(link('l', outside), file('l/new')),
+  'a whiteout has a name with ..': () => importLayer(file(`${climbing}/.wh.new`)),
+  'a whiteout is behind a link': () => importLayer(link('l', outside), file('l/.wh.new')),
+  'a here-document has a name with ..': () => build(`COPY <<${climbing}/new /\nevil\n${climbing}/new\n`),
   'ADD unpacks a name with ..': () => build('ADD a.tar /', { name: 'a.tar', data: rawTar(file(`${climbing}/new`)) }),
-  'docker cp unpacks a name with ..': () =>
-    send('PUT', `/containers/${containers.stopped}/archive?path=/`, file(`${climbing}/new`)),
-}
-for (const [name, target] of Object.entries({ absolute: outside, climbing })) {
-  const through = `through the ${name} link`
-  attacks[`a layer writes ${through}`] = () => importLayer(link('l', target), file('l/new'))
-  attacks[`COPY writes ${through}`] = () => build(`COPY new /${name}/`, file('new'))
-  attacks[`ADD writes ${through}`] = () => build('ADD a.tar /', { name: 'a.tar', data: rawTar(file(`${name}/new`)) })
-  attacks[`a volume is filled ${through}`] = () => readVolume(`/${name}`)
-  // Nothing is above the root of a running container.
-  for (const state of name === 'absolute' ? (['running', 'stopped'] as const) : (['stopped'] as const)) {
-    const path = (): string => `/containers/${containers[state]}/archive?path=/${name}/`
-    attacks[`docker cp reads ${through} of a ${state} container`] = () => send('GET', path())
-    attacks[`docker cp writes ${through} of a ${state} container`] = () => send('PUT', path(), file('secret'))
-  }
+  'COPY writes through a link': () => build('COPY new /climbing/', file('new')),
+  'COPY reads through a link': () => build('COPY many /\nRUN cat /l/secret', ...MANY_FILES, link('many/l', outside)),
+  'a volume is filled through a link': () => readVolume('/climbing'),
+  'docker cp reads through a link': () => send('GET', archive(containers.stopped, '/climbing/')),
+  'docker cp writes through a link': () => send('PUT', archive(containers.running, '/absolute/'), file('secret')),
+  'docker export reads through a link': () => send('GET', `/containers/${containers.stopped}/export`),
+  async 'docker commit reads through a link'() {
+    await send('POST', `/commit?container=${containers.running}&repo=committed`)
+    return (await host.run('cat /written/secret', { Image: 'committed' })).output
+  },
+  async 'mount points are created through a link'() {
+    // They are created only once for the same layers.
+    await send('POST', '/images/create?fromSrc=-&repo=etc', link('etc', outside), file(randomUUID()))
+    return send('POST', `/containers/${await host.create('', { Image: 'etc' })}/start`)
+  },
 }
 
 before(async () => {
@@ -97,6 +76,7 @@ before(async () => {
     symlinkSync(climbing, join(tree, 'climbing'))
   })
   containers.running = await host.launch('exec sleep 1000', { Image: 'links:1' })
+  await host.exec(containers.running, ['ln', '-s', outside, '/written'])
   containers.stopped = await host.create('', { Image: 'links:1' })
 })
 after(() => host.remove())
@@ -106,10 +86,10 @@ function describeOutside(): string {
   return JSON.stringify([readdirSync(outside), readFileSync(secret, 'utf8'), statSync(secret).ctimeMs])
 }
 
-function attackBuild(name: string, edits: Edits, isHarmExpected: boolean): void {
+function attackBuild(name: string, edits: readonly Edit[], isHarmExpected: boolean): void {
   before(async () => {
     await daemon.end()
-    await daemon.start({ dist: editBuild(name, edits) })
+    await daemon.start({ dist: editBuild(host.path(name), edits) })
   })
   for (const [title, attack] of Object.entries(attacks))
     test(title, async () => {
@@ -117,11 +97,11 @@ function attackBuild(name: string, edits: Edits, isHarmExpected: boolean): void 
       writeFileSync(join(outside, 'secret'), SECRET)
       const untouched = describeOutside()
       const seen = await attack()
-      assert.equal(seen.includes(SECRET) || describeOutside() !== untouched, isHarmExpected, seen)
+      assert.equal(seen.includes(SECRET) || describeOutside() !== untouched, isHarmExpected, seen.slice(-1_000))
     })
 }
 
 describe('without the checks of paths, the host stays unread and unchanged', () =>
   attackBuild('unchecked', WITHOUT_CHECKS, false))
 describe('with a hole in the sandbox too, each attack succeeds', () =>
-  attackBuild('open', { ...WITHOUT_CHECKS, ...WITH_HOLE }, true))
+  attackBuild('open', [...WITHOUT_CHECKS, ...WITH_HOLE], true))

@@ -86,6 +86,8 @@ export interface Reply {
 }
 
 export class Daemon {
+  /** The build that it starts by default. */
+  dist = DIST
   readonly folder: string
   readonly socket: string
   readonly #machine: Machine
@@ -125,7 +127,7 @@ export class Daemon {
   }
 
   /** Starts the daemon without waiting until it is ready. */
-  spawn({ env = {}, flags = [], passed = [], dist = DIST }: StartOptions = {}): ChildProcess {
+  spawn({ env = {}, flags = [], passed = [], dist = this.dist }: StartOptions = {}): ChildProcess {
     const host = [...this.#flags, ...flags].some((flag) => flag === '--host') ? [] : ['--host', `unix://${this.socket}`]
     const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', ...passed]
     // LISTEN_PID is the shell's pid, which the daemon inherits by exec.

@@ -20,6 +20,9 @@ const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   volumes: ['volumes', 'replication'],
 }
 
+/** The files of test/escape that must also pass without the checks of paths: see docs/design/sandbox.md. */
+const FILE_ATTACKS = ['build', 'files', 'published', 'published-copies', 'shared-state', 'swapped-folders']
+
 /** A string is the path of a test file. */
 type Item = string | CommandJob | IsolatedJob
 
@@ -44,6 +47,12 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   ...Object.fromEntries(ROOT_FOLDERS.map((folder) => [folder, () => findFiles(`test/${folder}`)])),
   'escape-runc': () =>
     findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_RUNTIME: 'runc' } })),
+  'escape-unchecked': () =>
+    FILE_ATTACKS.map((name) => ({
+      kind: 'isolated',
+      file: `test/escape/${name}.test.ts`,
+      env: { ESSAIM_TEST_UNCHECKED: '1' },
+    })),
   attacks() {
     const pages = ['security', 'advisories'].map((page) =>
       readFileSync(join(ROOT, `docs/reference/${page}.md`), 'utf8'),

@@ -10,15 +10,7 @@ import type { Readable } from 'node:stream'
 import { parseMode } from '../../shared/dockerfile/index.ts'
 import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { entriesTar } from '../../runtime/layers/index.ts'
-import {
-  entriesBelow,
-  OPEN_FOLDER,
-  openFolderAt,
-  openInRoot,
-  toBytes,
-  withRoot,
-  type TreeEntry,
-} from '../../runtime/tree/index.ts'
+import { entriesBelow, OPEN_FOLDER, openFolderAt, openInRoot, openSealed, toBytes, withRoot, type TreeEntry } from '../../runtime/tree/index.ts'
 import type { CopyInstructionOptions } from './copy.ts'
 import type { Gathered } from './gather.ts'
 import { ROOT } from './owner.ts'
@@ -77,7 +69,7 @@ async function* copiesOf(
   { owner = ROOT, keepsOwners, chmod }: CopyInstructionOptions,
 ): AsyncGenerator<TreeEntry> {
   const mode = parseMode(chmod)
-  const root = openSync(folder, OPEN_FOLDER)
+  const root = openSealed(folder, 'read')
   const isNamed = (path: string): boolean => names.has(path.slice(prefix.length))
   try {
     for await (const entry of entriesBelow(root, prefix, (_, path) => isNamed(path))) {

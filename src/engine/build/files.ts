@@ -2,7 +2,7 @@
 import { createHash, hash } from 'node:crypto'
 import { closeSync, lstatSync, openSync, readlinkSync, type Stats } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, relative } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { splitCleanPath } from '../../shared/base/clean-path.ts'
@@ -10,17 +10,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { Glob } from '../../shared/base/glob.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
-import {
-  ENTRIES_AT_ONCE,
-  entriesBelow,
-  keptAttributes,
-  OPEN_FOLDER,
-  OPEN_PATH,
-  readAt,
-  readIdentity,
-  toBytes,
-  toText,
-} from '../../runtime/tree/index.ts'
+import { ENTRIES_AT_ONCE, entriesBelow, keptAttributes, OPEN_FOLDER, OPEN_PATH, readAt, readIdentity, sealTree, toBytes, toText, type SealedTree } from '../../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */
 export interface CopySource {
@@ -76,8 +66,9 @@ export function keepSources(root: string, version: string): void {
 }
 
 /** Finds one file or folder by its name, which is not a pattern. @throws invalid-argument `no-such-source` */
-export function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
-  return new Search(root, options).sourceAt(clean(path))
+export async function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
+  using search = new Search(root, options)
+  return await search.sourceAt(clean(path))
 }
 
 /** Returns the error for a path that does not exist, with Docker's message. */
@@ -100,10 +91,11 @@ interface Entry {
 }
 
 /** Finds the files of one instruction. Its memory is limited: with links, a small tree can have any number of paths. */
-export class Search {
+export class Search implements Disposable {
   /** A folder in which a pattern was to be matched, but which does not exist. */
   missingFolder: string | undefined
   readonly #root: string
+  readonly #sealed: SealedTree
   readonly #options: SourceOptions
   readonly #rules: IgnoreRules
   readonly #memory: Allowance
@@ -117,6 +109,11 @@ export class Search {
     this.#memory = new Allowance(MAX_LIST_BYTES, () =>
       invalidArgument('too-many-files', `${options.instruction} failed: too many files for one instruction`),
     )
+    this.#sealed = sealTree(root, 'read')
+  }
+
+  [Symbol.dispose](): void {
+    this.#sealed[Symbol.dispose]()
   }
 
   /** Returns the sources that a word of the instruction names. @throws invalid-argument `no-such-source` */
@@ -158,7 +155,7 @@ export class Search {
     const glob = new Glob(part, { folders: true })
     const found: string[] = []
     for (const folder of folders) {
-      for (const name of await namesIn(this.#root, folder, onlyFolders)) {
+      for (const name of await this.#namesIn(folder, onlyFolders)) {
         await this.#letOthersRun()
         if (!glob.matches(name)) continue
         const path = join(folder, name)
@@ -187,15 +184,19 @@ export class Search {
     const options = this.#options
     const real = resolveWithin(this.#root, path)
     if (real === undefined) throw missingSource(options.instruction, path)
-    const stats = lstatSync(real)
+    const sealed = this.#toSealed(real)
+    const stats = lstatSync(sealed)
     const isFolder = stats.isDirectory()
     if (!isFolder && !stats.isFile())
       throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
     this.#memory.spend(ENTRY_BYTES + real.length)
     const own = options.isMount === true ? [{ name: '.', stats }] : []
-    if (isFolder) return await folderSource(real, [...own, ...(await this.#entriesIn(real, selected))], options)
+    if (isFolder) {
+      const entries = [...own, ...(await this.#entriesIn(sealed, selected))]
+      return { ...(await folderSource(sealed, entries, options)), folder: real }
+    }
     const name = basename(path)
-    const described = await describe(Buffer.from(real), { name, stats }, options)
+    const described = await describe(Buffer.from(sealed), { name, stats }, options)
     return { folder: dirname(real), names: [basename(real)], isFolder, name, hash: hash('sha256', described) }
   }
 
@@ -223,6 +224,20 @@ export class Search {
     return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
+  async #namesIn(path: string, onlyFolders: boolean): Promise<readonly string[]> {
+    const real = resolveWithin(this.#root, path)
+    if (real === undefined) return []
+    const folder = this.#toSealed(real)
+    if (!lstatSync(folder).isDirectory()) return []
+    const entries = await readdir(folder, { withFileTypes: true })
+    return entries.flatMap((entry) => (onlyFolders && !entry.isDirectory() ? [] : [entry.name])).sort()
+  }
+
+  /** Returns the path by which a result of `resolveWithin` is read. */
+  #toSealed(real: string): string {
+    return `${this.#sealed.path}/${relative(this.#root, real)}`
+  }
+
   #isCopied(stats: Stats): boolean {
     const { isMount = false, isImage } = this.#options
     return stats.isFile() || stats.isDirectory() || stats.isSymbolicLink() || isMount || (isImage && stats.isFIFO())
@@ -233,13 +248,6 @@ export class Search {
     if (this.#steps % ENTRIES_AT_ONCE === 0) await setImmediate()
     this.#options.signal.throwIfAborted()
   }
-}
-
-async function namesIn(root: string, path: string, onlyFolders: boolean): Promise<readonly string[]> {
-  const folder = resolveWithin(root, path)
-  if (folder === undefined || !lstatSync(folder).isDirectory()) return []
-  const entries = await readdir(folder, { withFileTypes: true })
-  return entries.flatMap((entry) => (onlyFolders && !entry.isDirectory() ? [] : [entry.name])).sort()
 }
 
 async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<CopySource> {

@@ -7,6 +7,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CopyAction, HereDocument } from '../../shared/dockerfile/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import type { LoopbackAccess } from '../../runtime/registry/index.ts'
+import { sealTree } from '../../runtime/tree/index.ts'
 import { fileNameOf, saveTo } from './context.ts'
 import { findSource, missingSource, Search, type CopySource, type SourceOptions } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
@@ -35,6 +36,7 @@ export async function gatherSources(
   options: SourceOptions,
 ): Promise<readonly Gathered[]> {
   const gathered: Gathered[] = []
+  using opened = new DisposableStack()
   let search: Search | undefined
   for (const word of action.sources.map(parts.expand)) {
     if (await isRemote(word, action, parts)) {
@@ -42,7 +44,7 @@ export async function gatherSources(
       continue
     }
     if (action.checksum !== '') await parts.reporter.warn(`--checksum does not apply to ${word}, which is no URL`)
-    search ??= new Search(await parts.treeOf(action.from), options)
+    search ??= opened.use(new Search(await parts.treeOf(action.from), options))
     for (const source of await search.find(word))
       gathered.push({ source, unpacks: action.unpack ?? action.is === 'ADD' })
   }
@@ -96,6 +98,7 @@ async function writeDocument(
   options: SourceOptions,
 ): Promise<CopySource> {
   const folder = await mkdtemp(join(scratch, 'document-'))
-  await writeFile(join(folder, name), expands ? expandDocument(content) : content, { mode: 0o644 })
+  using sealed = sealTree(folder, 'write')
+  await writeFile(`${sealed.path}/${name}`, expands ? expandDocument(content) : content, { mode: 0o644 })
   return await findSource(folder, name, options)
 }

@@ -3,12 +3,12 @@
  * /var/lib/db/data, and the program writes to /var/lib/db/18. That is an anonymous volume, which the next task does not get.
  * A database is also found if the mount is somewhere else, as after a typing error.
  */
-import { closeSync, openSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { StrayData } from '../../shared/base/volume-notices.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
-import { entriesBelow, OPEN_FOLDER, toText } from '../../runtime/tree/index.ts'
+import { entriesBelow, openSealed, toText } from '../../runtime/tree/index.ts'
 import { DATABASES } from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
 import { RunningRoot } from './running-root.ts'
@@ -57,7 +57,7 @@ async function findWrittenFile(root: string, sinceMs: number): Promise<string | 
   using opened = new DisposableStack()
   const isVisible = (path: string): boolean => !path.startsWith('.')
   let count = 0
-  const folder = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
+  const folder = opened.adopt(openSealed(root, 'read'), closeSync)
   for await (const { path, stats } of entriesBelow(folder, '', (_, path) => isVisible(path))) {
     if (stats.isFile() && stats.size > 0 && stats.mtimeMs > sinceMs && isVisible(path)) return toText(path)
     if ((count += 1) > MAX_ENTRIES) break

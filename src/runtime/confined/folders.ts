@@ -3,9 +3,8 @@
  * removes it with its last descriptor, also after a crash.
  */
 import { closeSync, openSync } from 'node:fs'
-import { systemErrorCode } from '../../shared/base/errors.ts'
-import { OPEN_FOLDER } from '../tree/index.ts'
-import { cloneMount, createUserNamespace, type MountCloneOptions } from '../userns/kernel.ts'
+import { OPEN_FOLDER, type Access } from '../tree/index.ts'
+import { createUserNamespace, maybeCloneMount } from '../userns/kernel.ts'
 import { WRITE_FILES, type SandboxSpec } from './contract.ts'
 
 /** The ids of the host's root, services and people. */
@@ -22,9 +21,6 @@ const ID_MAP = [
   `${ID_COUNT - FIRST_ID + HOST_IDS} ${HOST_IDS} ${FIRST_ID - HOST_IDS}`,
 ]
 
-/** These errors mean that the kernel or the file system cannot do it. A C library without the call gives no code. */
-const UNSUPPORTED = ['ENOSYS', 'EINVAL', 'EPERM', undefined]
-
 let namespace: Promise<number | undefined> | undefined
 
 /** Returns undefined on a machine without user namespaces. A failure is not remembered, because it may pass. */
@@ -33,15 +29,6 @@ async function openNamespace(): Promise<number | undefined> {
   const fd = await namespace
   if (fd === undefined) namespace = undefined
   return fd
-}
-
-function maybeClone(path: string, options: MountCloneOptions): number | undefined {
-  try {
-    return cloneMount(path, { ...options, isInert: true })
-  } catch (error) {
-    if (UNSUPPORTED.includes(systemErrorCode(error))) return undefined
-    throw error
-  }
 }
 
 /**
@@ -55,7 +42,7 @@ export async function ownFolder(
   target: string,
 ): Promise<Pick<SandboxSpec, 'rights' | 'mounts'> & Disposable> {
   const namespaceFd = await openNamespace()
-  const folderFd = namespaceFd === undefined ? undefined : maybeClone(source, { namespaceFd })
+  const folderFd = namespaceFd === undefined ? undefined : maybeCloneMount(source, { namespaceFd, isInert: true })
   if (namespaceFd === undefined || folderFd === undefined)
     return { rights: WRITE_FILES, mounts: [{ source, target, writable: true }], [Symbol.dispose]: () => undefined }
   return { rights: { kind: 'mapped-root', namespaceFd, folderFd, target }, [Symbol.dispose]: () => closeSync(folderFd) }
@@ -68,6 +55,7 @@ export async function ownFolder(
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-export function openAlone(path: string, access: 'read' | 'write'): number {
-  return maybeClone(path, { isRecursive: true, isReadOnly: access === 'read' }) ?? openSync(path, OPEN_FOLDER)
+export function openAlone(path: string, access: Access): number {
+  const options = { isRecursive: true, isReadOnly: access === 'read', isInert: true }
+  return maybeCloneMount(path, options) ?? openSync(path, OPEN_FOLDER)
 }

@@ -1,6 +1,6 @@
 /** Measures file systems, and what has been written to them. */
-import { closeSync, openSync, statfsSync, statSync } from 'node:fs'
-import { entriesBelow, OPEN_FOLDER } from '../tree/index.ts'
+import { closeSync, statfsSync, statSync } from 'node:fs'
+import { entriesBelow, openSealed } from '../tree/index.ts'
 
 export interface FileSystemSpace {
   /** The same for all folders of one file system, except in btrfs's subvolumes. */
@@ -26,7 +26,7 @@ const MAX_ENTRIES = 1_000_000
 /** Counts the entries below a folder that have changed since a time, and the space that they use. */
 export async function measureWritten({ root, sinceMs }: { readonly root: string; readonly sinceMs: number }) {
   using opened = new DisposableStack()
-  const folder = opened.adopt(openSync(root, OPEN_FOLDER), closeSync)
+  const folder = opened.adopt(openSealed(root, 'read'), closeSync)
   const written = { bytes: 0, files: 0 }
   let count = 0
   for await (const { stats } of entriesBelow(folder)) {

@@ -4,10 +4,10 @@
  * overlayfs does the merging: a mount of only these layers shows the files that remain of them. It cannot show what they
  * delete, so that is found by comparing the whole image with its base.
  */
-import { closeSync, openSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { folderTar, toWhiteout } from '../layers/archive.ts'
-import { entriesBelow, readEntries, OPEN_FOLDER, openEntry, openFolderAt, openInRoot } from '../tree/index.ts'
+import { entriesBelow, OPEN_FOLDER, openEntry, openFolderAt, openInRoot, openSealed, readEntries } from '../tree/index.ts'
 import type { ImageStore } from './image-store.ts'
 import { nowText, recordImage } from './make-image.ts'
 import type { ImageDocument } from './manifest.ts'
@@ -71,7 +71,7 @@ function squashedDocument(
  */
 async function* difference(folders: Readonly<Record<'before' | 'added' | 'after', string>>): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
-  const open = (folder: string): number => stack.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+  const open = (folder: string): number => stack.adopt(openSealed(folder, 'read'), closeSync)
   const before = open(folders.before)
   const after = open(folders.after)
   yield* whiteouts(before, after, '')

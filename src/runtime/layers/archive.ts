@@ -4,22 +4,10 @@
  * A container may change the tree meanwhile. Header and content of an entry come from one descriptor, so they belong to
  * the same file. A file that shrinks is filled with zeros, and one that grows is cut.
  */
-import { closeSync, fstatSync, openSync, type Stats } from 'node:fs'
+import { closeSync, fstatSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import {
-  entriesBelow,
-  readIdentity,
-  keptAttributes,
-  OPEN_FOLDER,
-  openContent,
-  PATH_MAX,
-  readAt,
-  readLink,
-  toText,
-  type Owner,
-  type TreeEntry,
-} from '../tree/index.ts'
+import { entriesBelow, keptAttributes, openContent, openSealed, PATH_MAX, readAt, readIdentity, readLink, toText, type Owner, type TreeEntry } from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './tar/writer.ts'
 import { OPAQUE_MARK, WHITEOUT_PREFIX } from './whiteouts.ts'
@@ -49,12 +37,12 @@ const LINK_OVERHEAD_BYTES = 100
  * @param folder a path that only the host can change
  */
 export function folderTar(folder: string, options: PackOptions = {}): Readable {
-  return pack(openSync(folder, OPEN_FOLDER), entriesBelow, options)
+  return pack(openSealed(folder, 'read'), entriesBelow, options)
 }
 
 /** Packs the upper folder of an overlayfs as a layer. */
 export function layerTar(upperDir: string): Readable {
-  return pack(openSync(upperDir, OPEN_FOLDER), entriesBelow, { isLayer: true })
+  return pack(openSealed(upperDir, 'read'), entriesBelow, { isLayer: true })
 }
 
 /**

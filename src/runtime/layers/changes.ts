@@ -7,18 +7,7 @@ import { dirname } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
-import {
-  attributeNames,
-  entriesBelow,
-  readEntries,
-  getAttribute,
-  OPEN_FOLDER,
-  openFolderAt,
-  toText,
-  walk,
-  within,
-  withRoot,
-} from '../tree/index.ts'
+import { attributeNames, entriesBelow, getAttribute, OPEN_FOLDER, openFolderAt, readEntries, sealTree, toText, walk, within, withRoot } from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0
@@ -142,11 +131,12 @@ export async function readChanges(
 ): Promise<readonly FilesystemChange[]> {
   using roots = new DisposableStack()
   const open = (folder: string): number => roots.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+  using upper = sealTree(upperDir, 'read')
   using lower = new LowerFolders()
   const changes = new ChangeList()
   const top: Level = { path: '', layers: lowerDirs.map(open), isReplaced: false }
   const around: Level[] = []
-  for await (const { path, stats, fd } of entriesBelow(open(upperDir), '/')) {
+  for await (const { path, stats, fd } of entriesBelow(upper.fd, '/')) {
     const slash = path.lastIndexOf('/')
     while ((around.at(-1)?.path.length ?? 0) > slash) around.pop()
     const parent = around.at(-1) ?? top

@@ -1,17 +1,6 @@
 /** Compares two unpacked copies of a layer. */
-import { closeSync, fstatSync, openSync } from 'node:fs'
-import {
-  entriesBelow,
-  keptAttributes,
-  OPEN_FOLDER,
-  openContent,
-  openFolderAt,
-  openEntry,
-  readAt,
-  readLink,
-  toText,
-  type TreeEntry,
-} from '../tree/index.ts'
+import { closeSync, fstatSync } from 'node:fs'
+import { entriesBelow, keptAttributes, openContent, openEntry, openFolderAt, openSealed, readAt, readLink, toText, type TreeEntry } from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
 
 const PART_BYTES = 256 << 10
@@ -24,8 +13,8 @@ const PART_BYTES = 256 << 10
  */
 export async function findDifference(wanted: string, found: string, signal: AbortSignal): Promise<string | undefined> {
   using roots = new DisposableStack()
-  const wantedRoot = roots.adopt(openSync(wanted, OPEN_FOLDER), closeSync)
-  const foundRoot = roots.adopt(openSync(found, OPEN_FOLDER), closeSync)
+  const wantedRoot = roots.adopt(openSealed(wanted, 'read'), closeSync)
+  const foundRoot = roots.adopt(openSealed(found, 'read'), closeSync)
   const buffers = [Buffer.allocUnsafe(PART_BYTES), Buffer.allocUnsafe(PART_BYTES)] as const
   for await (const entry of entriesBelow(wantedRoot, '/')) {
     signal.throwIfAborted()

@@ -5,22 +5,9 @@
  * it, and which hard links it has. Afterwards the links are found by descriptor, without any path of the archive.
  */
 import { randomUUID } from 'node:crypto'
-import { closeSync, constants, fstatSync, openSync, unlinkSync } from 'node:fs'
+import { closeSync, constants, fstatSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
-import {
-  copyAttributes,
-  entriesBelow,
-  linkFile,
-  makeNode,
-  OPEN_FOLDER,
-  OPEN_PATH,
-  openInRoot,
-  readLink,
-  RESOLVE_NO_SYMLINKS,
-  setTimes,
-  within,
-  type TreeEntry,
-} from '../tree/index.ts'
+import { copyAttributes, entriesBelow, linkFile, makeNode, OPEN_PATH, openInRoot, openSealed, readLink, RESOLVE_NO_SYMLINKS, setTimes, within, type TreeEntry } from '../tree/index.ts'
 import type { TarMember } from './tar/writer.ts'
 
 const FILE_TYPES: Partial<Record<TarMember['type'], number>> = {
@@ -50,7 +37,7 @@ export class DeferredDevices {
   async create(folder: string, signal: AbortSignal | undefined): Promise<void> {
     if (this.#count === 0) return
     using opened = new DisposableStack()
-    const root = opened.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+    const root = opened.adopt(openSealed(folder, 'write'), closeSync)
     for await (const entry of entriesBelow(root)) {
       signal?.throwIfAborted()
       const text = entry.stats.isSymbolicLink() ? readLink(entry.fd).toString() : ''

@@ -20,6 +20,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { systemErrorCode } from '../../shared/base/errors.ts'
+import { sealTree } from '../tree/index.ts'
 
 type InitEntry =
   | { readonly path: string; readonly kind: 'folder' | 'file' }
@@ -39,7 +40,9 @@ const ENTRIES: readonly InitEntry[] = [
 ]
 
 /** Creates the entries in a mounted root filesystem. Its upper folder becomes the init layer. */
-export function fillInitLayer(root: string): void {
+export function fillInitLayer(folder: string): void {
+  using tree = sealTree(folder, 'write')
+  const root = tree.path
   for (const entry of ENTRIES) {
     clearWay(root, entry.path)
     const path = join(root, entry.path)

@@ -5,10 +5,9 @@
  * Source: OCI image specification, "Whiteouts"; kernel documentation, overlayfs.
  */
 import { chmodSync, lstatSync, mkdirSync } from 'node:fs'
-import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import { toBytes } from '../tree/index.ts'
+import { sealTree } from '../tree/index.ts'
 import { makeOpaque, makeWhiteout } from './linux/syscalls.ts'
 
 export const WHITEOUT_PREFIX = '.wh.'
@@ -56,6 +55,8 @@ export async function applyWhiteouts(
   whiteouts: readonly Whiteout[],
   signal?: AbortSignal,
 ): Promise<void> {
+  if (whiteouts.length === 0) return
+  using layer = sealTree(layerFolder, 'write')
   // No other process writes to the layer, so a resolved folder stays valid. The whiteouts of one folder usually follow
   // each other.
   let last: { readonly path: string; readonly real: string } | undefined
@@ -68,10 +69,10 @@ export async function applyWhiteouts(
   for (const whiteout of whiteouts) {
     await letOthersRun()
     if (last?.path !== whiteout.folder)
-      last = { path: whiteout.folder, real: await realFolder(toBytes(layerFolder), whiteout.folder, letOthersRun) }
+      last = { path: whiteout.folder, real: await realFolder(layer.path, whiteout.folder, letOthersRun) }
     try {
-      if (whiteout.name === undefined) makeOpaque(last.real)
-      else applyOne(join(last.real, whiteout.name))
+      if (whiteout.name === undefined) makeOpaque(`${last.real}/.`)
+      else applyOne(`${last.real}/${whiteout.name}`)
     } catch (error) {
       throw nameError(error, whiteout.folder)
     }
@@ -104,7 +105,7 @@ async function realFolder(layerFolder: string, path: string, letOthersRun: () =>
   for (const part of path.split('/').filter((part) => part !== '' && part !== '.')) {
     if (part === '..') throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} leads out of it`)
     await letOthersRun()
-    folder = join(folder, part)
+    folder = `${folder}/${part}`
     makeFolder(folder, path)
   }
   return folder

@@ -8,7 +8,7 @@
  *
  * Callers: open the root by a path that only the host can change. Use descriptors for everything below it. Never
  * convert a descriptor back into a path, because the path may lead elsewhere by then. Close every descriptor that you
- * open.
+ * open. To walk through a tree, or to append names to its path, open it with `sealTree` or `openSealed`.
  */
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
@@ -47,4 +47,5 @@ export {
   statInRoot,
   withRoot,
 } from './rooted.ts'
+export { openSealed, sealTree, type Access, type SealedTree } from './sealed.ts'
 export { deleteTree } from './delete-tree.ts'

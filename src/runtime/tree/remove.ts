@@ -8,6 +8,7 @@ import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { readEntries, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
 import { entriesBelow } from './walk.ts'
+import { openSealed } from './sealed.ts'
 
 /** Maximum number of attempts when a container keeps creating new entries. */
 const MAX_ATTEMPTS = 8
@@ -91,7 +92,7 @@ async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, 
  * @throws the system's error
  */
 export async function removeWhere(root: string, isUnwanted: (path: string) => boolean): Promise<void> {
-  const rootFd = openSync(root, OPEN_FOLDER)
+  const rootFd = openSealed(root, 'write')
   /** The unwanted folders around the current entry. Each is removed when the walk leaves it. */
   const around: string[] = []
   const leaveFor = (path: string): void => {

@@ -8,7 +8,8 @@ import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type 
 import { setImmediate } from 'node:timers/promises'
 import { systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { ENTRIES_AT_ONCE, toText, within } from './names.ts'
-import { OPEN_FOLDER, OPEN_PATH, PATH_MAX } from './syscalls.ts'
+import { OPEN_PATH, PATH_MAX } from './syscalls.ts'
+import { sealTree } from './sealed.ts'
 
 export interface TreeEntry {
   /** Path as a byte string. */
@@ -82,12 +83,8 @@ export async function* entriesBelow(
  * @param root a path that only the host can change
  */
 export async function walk(root: string, visit: (path: string, stats: Stats, entry: TreeEntry) => void): Promise<void> {
-  const rootFd = openSync(root, OPEN_FOLDER)
-  try {
-    for await (const entry of entriesBelow(rootFd, '/')) visit(toText(entry.path), entry.stats, entry)
-  } finally {
-    closeSync(rootFd)
-  }
+  using tree = sealTree(root, 'read')
+  for await (const entry of entriesBelow(tree.fd, '/')) visit(toText(entry.path), entry.stats, entry)
 }
 
 /** Opens an entry of a folder (OPEN_PATH) without following a link. Returns undefined when there is none. */

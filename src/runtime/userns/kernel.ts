@@ -1,5 +1,6 @@
 /** Creates user namespaces, and mounts that show files with the owners of such a namespace. */
 import { closeSync, openSync, writeFileSync } from 'node:fs'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
 import { startHolder } from './holder.ts'
 
@@ -40,6 +41,7 @@ const AT_RECURSIVE = 0x8000
 const MOUNT_ATTR_RDONLY = 1n
 const MOUNT_ATTR_NOSUID_NODEV_NOEXEC = 0xen
 const MOUNT_ATTR_IDMAP = 0x100000n
+const MOUNT_ATTR_NOSYMFOLLOW = 0x200000n
 const MS_PRIVATE = 1n << 18n
 /** Size of struct mount_attr: attr_set, attr_clr, propagation, userns_fd. */
 const ATTRIBUTES_BYTES = 32
@@ -68,6 +70,8 @@ export interface MountCloneOptions {
   readonly isReadOnly?: boolean
   /** Devices cannot be opened, and programs cannot be run. */
   readonly isInert?: boolean
+  /** A path through a symbolic link fails with ELOOP. Needs Linux 5.14. */
+  readonly refusesLinks?: boolean
 }
 
 /**
@@ -76,9 +80,9 @@ export interface MountCloneOptions {
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-export function cloneMount(
+function cloneMount(
   source: string,
-  { namespaceFd, isRecursive, isReadOnly, isInert }: MountCloneOptions,
+  { namespaceFd, isRecursive, isReadOnly, isInert, refusesLinks }: MountCloneOptions,
 ): number {
   const depth = isRecursive === true ? AT_RECURSIVE : 0
   const tree = libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | depth)
@@ -86,6 +90,7 @@ export function cloneMount(
   let flags = namespaceFd === undefined ? 0n : MOUNT_ATTR_IDMAP
   if (isReadOnly === true) flags |= MOUNT_ATTR_RDONLY
   if (isInert === true) flags |= MOUNT_ATTR_NOSUID_NODEV_NOEXEC
+  if (refusesLinks === true) flags |= MOUNT_ATTR_NOSYMFOLLOW
   const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
   attributes.writeBigUInt64LE(flags, 0)
   // Private: otherwise later mounts below `source` would also appear in the clone.
@@ -112,4 +117,17 @@ export function readLockedOptions(path: string): readonly string[] {
   if (libc.statvfs(path, facts) < 0) throw systemError('statvfs', path)
   const flags = facts.readUInt32LE(FLAGS_OFFSET)
   return Object.entries(LOCKED_FLAGS).flatMap(([option, flag]) => ((flags & flag) === 0 ? [] : option))
+}
+
+/** These errors mean that the kernel or the file system cannot do it. A C library without the call gives no code. */
+const UNSUPPORTED = ['ENOSYS', 'EINVAL', 'EPERM', undefined]
+
+/** Works as `cloneMount`, but returns undefined where that is not supported. @throws the system's error */
+export function maybeCloneMount(source: string, options: MountCloneOptions): number | undefined {
+  try {
+    return cloneMount(source, options)
+  } catch (error) {
+    if (UNSUPPORTED.includes(systemErrorCode(error))) return undefined
+    throw error
+  }
 }

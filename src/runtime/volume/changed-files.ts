@@ -10,15 +10,7 @@ import { uptime } from 'node:os'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
-import {
-  entriesBelow,
-  OPEN_FOLDER,
-  OPEN_PATH,
-  openInRoot,
-  RESOLVE_BENEATH,
-  RESOLVE_NO_SYMLINKS,
-  walk,
-} from '../tree/index.ts'
+import { entriesBelow, OPEN_FOLDER, OPEN_PATH, openInRoot, openSealed, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, walk } from '../tree/index.ts'
 
 /** The start of a pass, by the source's clock. */
 export interface PassMark {
@@ -55,7 +47,7 @@ export async function markPass(folder: string, clock: Clock): Promise<PassMark> 
 export async function* changedFiles(folder: string, mark: PassMark | undefined, clock: Clock): AsyncGenerator<string> {
   const isUsable = mark !== undefined && Math.abs(readClock(clock).bootMs - mark.bootMs) < MARGIN_MS / 2
   const sinceMs = isUsable ? mark.wallMs - MARGIN_MS : -Infinity
-  const root = openSync(folder, OPEN_FOLDER)
+  const root = openSealed(folder, 'read')
   try {
     // Renaming a folder gives all files below it other paths, but sets only the times of the folder and its parent.
     const changedFolders = new Set(fstatSync(root).ctimeMs >= sinceMs ? [''] : [])

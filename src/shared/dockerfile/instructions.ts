@@ -243,6 +243,11 @@ function run(body: Body): Action {
   }
 }
 
+function checkDocumentName(instruction: string, name: string): void {
+  if (name.includes('/') || /^\.{1,2}$/.test(name))
+    throw bad(`the name of a heredoc of ${instruction} must be a file name without a path: ${name}`)
+}
+
 function copy(body: Body): Action {
   const { name, rest, flags, line } = body
   const isHereDocument = (word: string): boolean => line.documents.length > 0 && DOCUMENT_WORD.test(word)
@@ -251,8 +256,7 @@ function copy(body: Body): Action {
   if (destination === undefined || words.length < 2)
     throw bad(`${name} requires at least two arguments, but only one was provided. Destination could not be determined`)
   if (isHereDocument(destination)) throw bad(`${name} cannot accept a heredoc as a destination`)
-  const path = line.documents.find((document) => document.name.includes('/') || /^\.{1,2}$/.test(document.name))
-  if (path !== undefined) throw bad(`the name of a heredoc of ${name} must be a file name without a path: ${path.name}`)
+  for (const document of line.documents) checkDocumentName(name, document.name)
   return {
     is: name === 'ADD' ? 'ADD' : 'COPY',
     sources: words.slice(0, -1).filter((word) => !isHereDocument(word)),

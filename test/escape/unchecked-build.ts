@@ -1,0 +1,64 @@
+/** Makes a build without the checks of paths. The real build has no switch for this, so a copy of dist/ is edited. */
+import assert from 'node:assert/strict'
+import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { OPEN_FOLDER, RESOLVE_NO_XDEV } from '../../src/runtime/tree/syscalls.ts'
+
+const PRODUCT = join(import.meta.dirname, '../..')
+
+/** A file in src/, one of its functions, and the statement that is put at the function's start. */
+export type Edit = readonly [file: string, name: string, statement: string]
+
+const FS = `process.getBuiltinModule('fs')`
+const IS_HELPER = `process.argv[1].endsWith('copy-job.js')`
+
+/** Goes wherever the kernel lets a path lead. If that is nowhere, the real code goes on, so that honest links still work. */
+const openBlindly = (flags: string | number): string =>
+  `try { return ${FS}.openSync('/proc/self/fd/' + arguments[0] + '/' + arguments[1], ${flags}) } catch {}`
+
+export const WITHOUT_CHECKS: readonly Edit[] = [
+  // essaimd itself keeps openat2, which is its only confinement for a single path. RESOLVE_NO_XDEV finds mount points.
+  [
+    'runtime/tree/syscalls.ts',
+    'openInRoot',
+    `if (${IS_HELPER} && arguments[3] !== ${RESOLVE_NO_XDEV}) ${openBlindly('arguments[2]')}`,
+  ],
+  ['runtime/tree/walk.ts', 'openEntry', openBlindly(OPEN_FOLDER)],
+  ['runtime/tree/links.ts', 'resolveInRoot', 'return arguments[1]'],
+  ['runtime/layers/tar/rewriter.ts', 'innerPath', 'return arguments[0]'],
+  [
+    'runtime/layers/extract-into.ts',
+    'splitEntryPath',
+    `return arguments[0].split('/').filter((name) => name !== '' && name !== '.')`,
+  ],
+  ['runtime/layers/whiteouts.ts', 'realFolder', `return arguments[0] + '/' + arguments[1]`],
+  [
+    'runtime/layers/init-layer.ts',
+    'clearWay',
+    `const top = arguments[0] + '/' + arguments[1].split('/')[1]
+    if (${FS}.existsSync(top) && ${FS}.lstatSync(top).isSymbolicLink()) return`,
+  ],
+  ['shared/dockerfile/instructions.ts', 'checkDocumentName', 'return'],
+]
+
+/** Returns the new dist/ in the folder. Fails if an edit does not find its function. */
+export function editBuild(folder: string, edits: readonly Edit[]): string {
+  const dist = join(folder, 'dist')
+  cpSync(join(PRODUCT, 'dist'), dist, { recursive: true, filter: (path) => !/\.map$|compile-cache/.test(path) })
+  for (const each of ['node_modules', 'package.json']) symlinkSync(join(PRODUCT, each), join(folder, each))
+  const unused = new Set(edits)
+  const apply = (code: string, edit: Edit): string => {
+    const [file, name, statement] = edit
+    if (!code.startsWith(`// src/${file}\n`)) return code
+    return code.replace(new RegExp(`^(async )?function ${name}\\d*\\(.*\\) \\{$`, 'm'), (start) => {
+      unused.delete(edit)
+      return `${start} ${statement};`
+    })
+  }
+  for (const bundle of readdirSync(dist).filter((each) => each.endsWith('.js'))) {
+    const modules = readFileSync(join(dist, bundle), 'utf8').split(/^(?=\/\/ src\/)/m)
+    writeFileSync(join(dist, bundle), modules.map((code) => edits.reduce(apply, code)).join(''))
+  }
+  assert.deepEqual([...unused], [])
+  return dist
+}
