@@ -1,4 +1,5 @@
 /** Decides which user namespace a container has, and which of its mounts get that namespace's owners. */
+import { canAnyUserRunNode } from '../runtime/confined/index.ts'
 import { mayHang } from '../runtime/file-jobs/index.ts'
 import type { MapFolder } from '../runtime/layers/contract.ts'
 import type { OciMount } from '../runtime/oci/runtime-spec.ts'
@@ -81,6 +82,14 @@ const optsOut = ({ facts }: Container): boolean =>
 export function hostIdsOf({ userNamespaces }: EngineContext, container: Container): IdRanges | undefined {
   if (container.running) return container.progress.remapped
   return optsOut(container) ? undefined : userNamespaces.idsOf(container.facts.userNamespace)
+}
+
+/**
+ * Returns the ids of the helper that copies a container's files, or undefined for the host's. With `--userns-remap`,
+ * a container may have folders of the host, which `docker cp` reaches as in Docker.
+ */
+export function chooseHelperIds({ facts }: Container, ids: IdRanges | undefined): IdRanges | undefined {
+  return facts.userNamespace !== undefined && canAnyUserRunNode() ? ids : undefined
 }
 
 /** Converts the paths of a container's files to paths that have its host ids. They are valid until this is disposed of. */

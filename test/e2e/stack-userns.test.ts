@@ -4,11 +4,13 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { rawTar } from '../kit/raw-tar.ts'
 import { TestUsers } from '../kit/users.ts'
 
 const DOCKERFILE = `
 FROM app:1 AS first
 RUN mkdir /seed && echo seed >/seed/file && busybox chown -R 197609:34 /seed
+ADD special.tar /
 FROM first
 RUN --mount=type=cache,target=/cache --mount=from=first,source=/seed,target=/old,rw --mount=source=settings,target=/one \\
   echo >/cache/x && echo >/old/x && busybox stat -c %u /old/file /one >/owners && cat /proc/self/uid_map >/built-with
@@ -30,10 +32,11 @@ services:
     volumes:
       - data:/seed
       - data:/reader:ro
+      - special:/special
       - ./settings:/settings:ro
       - { type: volume, source: parts, target: /part, volume: { subpath: a/b } }
     deploy: { update_config: { monitor: 1ms }, resources: { limits: { memory: 64m } } }
-volumes: { data: {}, parts: {} }
+volumes: { data: {}, parts: {}, special: {} }
 secrets: { token: { file: token } }
 configs: { script: { file: script } }
 `
@@ -47,6 +50,22 @@ services:
     deploy: { update_config: { monitor: 1ms } }
 volumes: { outside: { external: true } }
 `
+const WITH_HIGH_OWNER = `
+services:
+  web: { image: 'high:1', entrypoint: ['true'], volumes: [/high], deploy: { restart_policy: { condition: none } } }
+`
+/** CAP_NET_BIND_SERVICE, as `setcap` writes it. */
+const CAPABILITY = '\x01\0\0\x02\0\x04'.padEnd(20, '\0')
+const SPECIAL_FILES = rawTar(
+  { name: 'special/dev/disk', type: '4' },
+  {
+    name: 'special/program',
+    data: 'x',
+    mode: 0o4700,
+    pax: { uid: '65534', 'SCHILY.xattr.security.capability': CAPABILITY },
+  },
+  { name: 'high/file', pax: { uid: '2000000' } },
+)
 let cluster: TestCluster
 let users: TestUsers
 let m1: TestHost
@@ -62,8 +81,10 @@ before(async () => {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('app:1')])
   users.write('compose.yaml', COMPOSE)
   users.write('external.yaml', WITH_EXTERNAL)
+  users.write('high.yaml', WITH_HIGH_OWNER)
   users.write('Dockerfile', DOCKERFILE)
   users.write('script', '#!/bin/sh\ncat /proc/1/uid_map >/dev/stdout\n')
+  users.write('special.tar', SPECIAL_FILES)
   users.write('token', 'sesame\n')
   users.write('settings', 'shipped\n')
 })
@@ -124,6 +145,24 @@ for (const stack of ['crun', 'runc']) {
   })
 }
 
+test('a new volume gets the devices, setuid bits and capabilities of the image', async () => {
+  const folder = join(m1.dataRoot, 'volumes/crun_special/_data')
+  assert.ok(statSync(join(folder, 'dev/disk')).isBlockDevice())
+  assert.equal(await run(`stat -c '%a %u' ${folder}/program`), '4700 65534')
+  assert.ok((await run(`tar --xattrs -cC ${folder} program`)).includes(CAPABILITY))
+})
+
+test("docker cp has the rights of the stack's root, and not those of the host's", async () => {
+  const id = await containerOf('crun')
+  await run(`docker cp settings ${id}:/scratch/copied`)
+  assert.equal(await inside('crun', 'busybox stat -c %u /scratch/copied; cat /scratch/copied'), '0\nshipped')
+  assert.match(
+    await run(`docker cp ${id}:/ - >all.tar && tar -tf all.tar && rm all.tar`),
+    /secrets\/token.*special\/program/s,
+  )
+  await assert.rejects(run(`docker cp - ${id}:/seed <special.tar`), /cannot copy a device file/)
+})
+
 test("a process that has escaped from its container reaches neither the node's files nor another stack", async () => {
   const first = await hostIdOf('crun')
   assert.notEqual(await hostIdOf('runc'), first)
@@ -143,8 +182,22 @@ test("a process that has escaped from its container reaches neither the node's f
   assert.doesNotMatch(await m1.host.run(['findmnt', '--raw', '--output', 'TARGET']), /essaimd\/(mapped|roots)/)
 })
 
+test('docker cp works on a stopped task', async () => {
+  const id = await containerOf('runc')
+  await run(`docker stop ${id} && docker cp settings ${id}:/part/late`)
+  assert.equal(ownerOnDisk('runc_parts', 'a/b/late'), 0)
+  assert.equal(await run(`docker cp ${id}:/owners - | tar -xO`), '197609\n0')
+})
+
 test("a user beyond the range fails with a hint, and does not get the host's ids", async () => {
   await assert.rejects(run('essaim stack run --user 2000000 crun web true'), /2000000 .* "userns_mode: host"/)
+})
+
+test('a new volume is not filled with a file whose owner is beyond the range', async () => {
+  await assert.rejects(
+    run('docker import special.tar high:1 && essaim stack deploy -c high.yaml high'),
+    /owner is too high/,
+  )
 })
 
 test("a task whose external volume is a folder of the host keeps the host's ids", async () => {

@@ -76,6 +76,13 @@ test("a program with the network has no capabilities, no core dumps and none of 
   assert.match(output, /^65522\nCapBnd:\s+0+\nMax core file size +[01] .*\n.*No such file.*\n.*No such file/)
 })
 
+test('a program that is not root of the host cannot raise its limit of processes, and the kernel applies it', async () => {
+  using owned = await ownFolder(newFolder(), '/own')
+  const script = `prlimit --nproc=4097 true; prlimit --nproc=1 sh -c 'true & wait'`
+  for (const rights of [asUser('parser'), owned.rights])
+    assert.match(await run({ rights }, script), /Operation not permitted\n.*fork/)
+})
+
 for (const kind of ['can', 'cannot'])
   test(`devices, large ids and setuid bits are unpacked where the kernel ${kind} map owners`, async (t) => {
     const from = newFolder()

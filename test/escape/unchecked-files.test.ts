@@ -74,6 +74,8 @@ before(async () => {
   await host.importImage('links:1', (tree) => {
     symlinkSync(outside, join(tree, 'absolute'))
     symlinkSync(climbing, join(tree, 'climbing'))
+    // A volume is filled only if the image itself has something there.
+    mkdirSync(join(tree, outside, 'decoy'), { recursive: true })
   })
   containers.running = await host.launch('exec sleep 1000', { Image: 'links:1' })
   await host.exec(containers.running, ['ln', '-s', outside, '/written'])

@@ -10,7 +10,16 @@ import type { Readable } from 'node:stream'
 import { parseMode } from '../../shared/dockerfile/index.ts'
 import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { entriesTar } from '../../runtime/layers/index.ts'
-import { entriesBelow, OPEN_FOLDER, openFolderAt, openInRoot, openSealed, toBytes, withRoot, type TreeEntry } from '../../runtime/tree/index.ts'
+import {
+  entriesBelow,
+  OPEN_FOLDER,
+  openFolderAt,
+  openInRoot,
+  openSealed,
+  toBytes,
+  withRoot,
+  type TreeEntry,
+} from '../../runtime/tree/index.ts'
 import type { CopyInstructionOptions } from './copy.ts'
 import type { Gathered } from './gather.ts'
 import { ROOT } from './owner.ts'

@@ -10,7 +10,19 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { Glob } from '../../shared/base/glob.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
-import { ENTRIES_AT_ONCE, entriesBelow, keptAttributes, OPEN_FOLDER, OPEN_PATH, readAt, readIdentity, sealTree, toBytes, toText, type SealedTree } from '../../runtime/tree/index.ts'
+import {
+  ENTRIES_AT_ONCE,
+  entriesBelow,
+  keptAttributes,
+  OPEN_FOLDER,
+  OPEN_PATH,
+  readAt,
+  readIdentity,
+  sealTree,
+  toBytes,
+  toText,
+  type SealedTree,
+} from '../../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */
 export interface CopySource {

@@ -4,9 +4,10 @@ import { permissionDenied } from '../../shared/base/errors.ts'
 import { runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
 import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'
+import type { IdRanges } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { hostIdsOf } from '../user-namespaces.ts'
+import { chooseHelperIds, hostIdsOf } from '../user-namespaces.ts'
 import { holdView, type HeldView } from './files-view.ts'
 import { accountsOf } from './running-root.ts'
 
@@ -23,14 +24,21 @@ export interface Copy {
   readonly signal: AbortSignal | undefined
 }
 
+const seenFromInside = ({ uids, gids }: IdRanges): IdRanges => ({
+  uids: { ...uids, first: 0 },
+  gids: { ...gids, first: 0 },
+})
+
 function createJob(
   context: EngineContext,
   { container, reference, path, signal }: Copy,
   { view, mayHang, linkRules }: HeldView,
 ) {
-  const ids = hostIdsOf(context, container)
+  const hostIds = hostIdsOf(context, container)
+  const helperIds = chooseHelperIds(container, hostIds)
+  const ids = helperIds ? seenFromInside(helperIds) : hostIds
   return {
-    request: { view, containerId: container.id, path, reference, ids, linkRules },
+    request: { view, containerId: container.id, path, reference, ids, helperIds, linkRules },
     options: { mayHang, clock: context.options.clock, signal },
   }
 }

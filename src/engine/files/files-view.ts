@@ -7,7 +7,7 @@ import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { openMapping, type ContainerMapping } from '../user-namespaces.ts'
+import { chooseHelperIds, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { findHostSource } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
@@ -134,6 +134,7 @@ async function mountSource(
       rootfs: await mountRootfs(context, container),
       destination,
       place,
+      helperIds: chooseHelperIds(container, mapping.remapping),
       isReadOnly: !mount.rw,
     })
   return volume

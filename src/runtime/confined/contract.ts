@@ -7,12 +7,17 @@ export interface FileRights {
   readonly capabilities: readonly string[]
 }
 
+/** Root in a user namespace. It owns only the files of mounts with that namespace's ids, and cannot create devices. */
+export interface MappedRoot {
+  readonly kind: 'mapped-root'
+  readonly namespaceFd: number
+  /** Such a mount, and its path in the sandbox. See `ownFolder`. */
+  readonly folder?: { readonly fd: number; readonly target: string }
+}
+
 export type Rights =
   /** A user without capabilities. Its sandbox has /proc and a minimal /dev. */
-  | { readonly kind: 'user'; readonly id: number }
-  /** Root in a user namespace, which owns the files of one folder and no others. See `ownFolder`. */
-  | { readonly kind: 'mapped-root'; readonly namespaceFd: number; readonly folderFd: number; readonly target: string }
-  | FileRights
+  { readonly kind: 'user'; readonly id: number } | MappedRoot | FileRights
 
 export const asUser = (name: keyof typeof OWN_USERS): Rights => ({ kind: 'user', id: OWN_USERS[name] })
 

@@ -3,9 +3,10 @@
  * removes it with its last descriptor, also after a crash.
  */
 import { closeSync, openSync } from 'node:fs'
-import { OPEN_FOLDER, type Access } from '../tree/index.ts'
+import { OPEN_FOLDER, type TreeAccess } from '../tree/index.ts'
 import { createUserNamespace, maybeCloneMount } from '../userns/kernel.ts'
-import { WRITE_FILES, type SandboxSpec } from './contract.ts'
+import { formatRange, type IdRanges } from '../userns/subordinate-ids.ts'
+import { WRITE_FILES, type MappedRoot, type SandboxSpec } from './contract.ts'
 
 /** The ids of the host's root, services and people. */
 const HOST_IDS = 0x1_0000
@@ -45,7 +46,19 @@ export async function ownFolder(
   const folderFd = namespaceFd === undefined ? undefined : maybeCloneMount(source, { namespaceFd, isInert: true })
   if (namespaceFd === undefined || folderFd === undefined)
     return { rights: WRITE_FILES, mounts: [{ source, target, writable: true }], [Symbol.dispose]: () => undefined }
-  return { rights: { kind: 'mapped-root', namespaceFd, folderFd, target }, [Symbol.dispose]: () => closeSync(folderFd) }
+  const folder = { fd: folderFd, target }
+  return { rights: { kind: 'mapped-root', namespaceFd, folder }, [Symbol.dispose]: () => closeSync(folderFd) }
+}
+
+/**
+ * Gives a program the rights on files that root has in a container with these ids. The namespace is a new one, so the
+ * program has no capabilities in the container's. Dispose of the result after the start.
+ *
+ * @throws the system's error
+ */
+export async function asRootOf({ uids, gids }: IdRanges): Promise<MappedRoot & Disposable> {
+  const namespaceFd = await createUserNamespace({ uids: [formatRange(uids)], gids: [formatRange(gids)] })
+  return { kind: 'mapped-root', namespaceFd, [Symbol.dispose]: () => closeSync(namespaceFd) }
 }
 
 /**
@@ -55,7 +68,7 @@ export async function ownFolder(
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-export function openAlone(path: string, access: Access): number {
+export function openAlone(path: string, access: TreeAccess): number {
   const options = { isRecursive: true, isReadOnly: access === 'read', isInert: true }
   return maybeCloneMount(path, options) ?? openSync(path, OPEN_FOLDER)
 }

@@ -1,5 +1,5 @@
 /** Lists the files of the host that programs need in order to run. */
-import { existsSync, lstatSync, readlinkSync } from 'node:fs'
+import { existsSync, lstatSync, readlinkSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { SandboxMount } from './contract.ts'
 
@@ -47,3 +47,6 @@ export const NODE_MOUNTS = toMounts([
   join(PRODUCT_ROOT, 'node_modules'),
   join(PRODUCT_ROOT, 'package.json'),
 ])
+
+/** Outside the package, Essaim's own files may be closed to all users but root. */
+export const canAnyUserRunNode = (): boolean => NODE_MOUNTS.every(({ source }) => (statSync(source).mode & 0o004) !== 0)

@@ -4,6 +4,7 @@ import { dirname } from 'node:path'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
+import { readHardLimit } from '../../shared/base/own-limits.ts'
 import { WRITE_FILES, type SandboxSpec, type SandboxMount } from './contract.ts'
 import { listNetworkMounts, listSystemOptions, SYSTEM_PATH } from './host-files.ts'
 import { createFilter } from './seccomp.ts'
@@ -13,6 +14,9 @@ const SECCOMP_SETTINGS = '/proc/sys/kernel/seccomp'
 const MFD_CLOEXEC = 1
 /** The descriptors below it belong to the caller. */
 const FIRST_OWN_FD = 4
+
+/** For the processes and threads of all jobs of one user together. The kernel refuses further ones. */
+const MAX_PROCESSES = 4_096
 
 /** Closes the descriptors from `$0` on. LevelDB opens its files so that every child of essaimd inherits them. */
 const CLOSE_OTHERS = 'for fd in /proc/self/fd/*; do fd=${fd##*/}; ((fd < $0)) || exec {fd}>&-; done; exec "$@"'
@@ -64,8 +68,7 @@ export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
     // The root is in memory. A program that needs temporary files gets a folder for them from its caller.
     ...['--remount-ro', '/', '--chdir', sandbox.workingFolder ?? '/', '--'],
     ...prefix,
-    // Only here, because bwrap writes the `files`.
-    ...(sandbox.maxFileBytes === undefined ? [] : ['prlimit', `--fsize=${Math.floor(sandbox.maxFileBytes)}`]),
+    ...planInnerLimits(sandbox),
     ...sandbox.command,
   ]
   const opened = descriptors.move()
@@ -84,6 +87,16 @@ function planLimits({ rights, maxMemoryBytes }: SandboxSpec): readonly string[] 
     ...['prlimit', formatCoreLimit()],
     ...(maxMemoryBytes === undefined ? [] : [`--data=${maxMemoryBytes}`]),
   ]
+}
+
+/** These would hinder bwrap: it writes the `files`, and counts among root's processes. */
+function planInnerLimits({ rights, maxFileBytes }: SandboxSpec): readonly string[] {
+  const limits = [
+    // The kernel does not apply this limit to the host's user 0.
+    ...(rights.kind === 'files' ? [] : [`--nproc=${Math.min(MAX_PROCESSES, readHardLimit('processes'))}`]),
+    ...(maxFileBytes === undefined ? [] : [`--fsize=${Math.floor(maxFileBytes)}`]),
+  ]
+  return limits.length === 0 ? [] : ['prlimit', ...limits, '--']
 }
 
 /**
@@ -120,10 +133,11 @@ function planRights({ rights, proc }: SandboxSpec, descriptors: Descriptors): Ri
         prefix: ['setpriv', `--reuid=${rights.id}`, `--regid=${rights.id}`, '--clear-groups', ...limitTo([])],
       }
     case 'mapped-root': {
-      const folder = `/proc/self/fd/${descriptors.add(rights.folderFd)}`
+      const { folder } = rights
+      const link = folder ? ['--symlink', `/proc/self/fd/${descriptors.add(folder.fd)}`, folder.target] : []
       const namespace = `/proc/self/fd/${descriptors.add(rights.namespaceFd)}`
       return {
-        options: [...keepOnly(['setgid']), ...PROC, '--symlink', folder, rights.target],
+        options: [...keepOnly(['setgid']), ...PROC, ...link],
         prefix: ['nsenter', `--user=${namespace}`, '--', 'setpriv', ...limitTo(WRITE_FILES.capabilities)],
       }
     }

@@ -48,7 +48,7 @@ export interface CopyRequest {
   /** The path and the container, as the client has named them. */
   readonly path: string
   readonly reference: string
-  /** Undefined without `--userns-remap`. */
+  /** The container's ids, as the helper sees them. Undefined if it has no user namespace. */
   readonly ids: IdRanges | undefined
   readonly linkRules: LinkRules | undefined
 }
@@ -212,6 +212,15 @@ export async function putArchive(request: PutRequest & { readonly target: string
         {
           cause: error,
           hint: 'copy to another folder, or send the file with "docker exec -i"',
+        },
+      )
+    if (ids && systemErrorCode(error) === 'EPERM' && (error as NodeJS.ErrnoException).syscall === 'mknod')
+      throw invalidArgument(
+        'device-refused',
+        `cannot copy a device file to ${path}: the container has a user namespace`,
+        {
+          cause: error,
+          hint: 'leave the device out, or let an admin set "userns_mode: host"',
         },
       )
     throw systemErrorCode(error) === 'ENOSPC'

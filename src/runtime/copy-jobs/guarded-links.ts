@@ -30,7 +30,8 @@ export class GuardedLinks {
   constructor(rootFd: number, rules: LinkRules | undefined, ids: IdRanges | undefined) {
     this.#rootFd = rootFd
     this.#rules = rules
-    this.#uids = ids?.uids
+    // A helper with the container's ids has the same root as the container.
+    this.#uids = ids?.uids.first === 0 ? undefined : ids?.uids
   }
 
   /**

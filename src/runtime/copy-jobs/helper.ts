@@ -3,8 +3,16 @@ import { closeSync } from 'node:fs'
 import { join } from 'node:path'
 import { sendDescriptors } from '../../shared/base/descriptor-messages.ts'
 import { internalError } from '../../shared/base/errors.ts'
-import { NODE_MOUNTS, runConfined, WRITE_FILES, type ConfinedProgram } from '../confined/index.ts'
+import {
+  asRootOf,
+  NODE_MOUNTS,
+  runConfined,
+  WRITE_FILES,
+  type ConfinedProgram,
+  type Rights,
+} from '../confined/index.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
+import type { IdRanges } from '../userns/subordinate-ids.ts'
 import { readMessages } from './messages.ts'
 import type { Report } from './reports.ts'
 import type { CopyOrder } from './table.ts'
@@ -27,15 +35,22 @@ export class Helper {
   readonly #reports: AsyncIterator<unknown>
   readonly #socket: number
 
-  /** @throws failed-precondition `program-missing`; the system's error */
-  constructor() {
+  /**
+   * @param ids see `CopyJobOptions.helperIds`
+   * @throws failed-precondition `program-missing`; the system's error
+   */
+  static async start(ids: IdRanges | undefined): Promise<Helper> {
+    using mapped = ids && (await asRootOf(ids))
+    return new Helper(mapped ?? WRITE_FILES)
+  }
+
+  private constructor(rights: Rights) {
     const { reader, writer } = openSocketPair(SOCKET_BYTES)
     const { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE } = process.env
     try {
       this.#program = runConfined({
         command: [process.execPath, '--v8-pool-size=1', PROGRAM],
-        // The kernel cannot map the owners of an overlay, or of a running container's mounts.
-        rights: WRITE_FILES,
+        rights,
         mounts: NODE_MOUNTS,
         env: { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE },
         proc: true,

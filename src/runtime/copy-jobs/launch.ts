@@ -8,6 +8,7 @@ import { drained } from '../../shared/base/streams.ts'
 import { openAlone } from '../confined/index.ts'
 import { decompress } from '../layers/compression.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
+import type { IdRanges } from '../userns/subordinate-ids.ts'
 import { Helper } from './helper.ts'
 import { toError, type Report } from './reports.ts'
 import type { CopyJobName, CopyJobRequest, CopyJobResult, FolderField } from './table.ts'
@@ -32,6 +33,11 @@ const QUEUED_BYTES = 2 << 20
 export interface CopyJobOptions {
   /** Names the container or the build. Only jobs of the same subject share a helper. */
   readonly subject?: string
+  /**
+   * Makes the helper root of these ids, which the job's folders must have. Without them it keeps the host's user 0,
+   * because the kernel cannot map the owners of a mounted overlay afterwards.
+   */
+  readonly helperIds?: IdRanges | undefined
   /** An archive, compressed or not. */
   readonly upload?: Readable | undefined
   readonly signal?: AbortSignal | undefined
@@ -83,10 +89,11 @@ class CopyJob {
   }
 
   async #withHelper<T>(work: (helper: Helper) => Promise<T>): Promise<T> {
-    const { subject, signal } = this.#options
+    const { helperIds, signal } = this.#options
+    const subject = this.#options.subject?.concat(` as ${helperIds?.uids.first ?? 0}`)
     const failed = AbortSignal.any([this.#failure.signal, ...(signal ? [signal] : [])])
     failed.throwIfAborted()
-    const helper = takeIdle(subject) ?? new Helper()
+    const helper = takeIdle(subject) ?? (await Helper.start(helperIds))
     using _listener = addAbortListener(failed, () => void helper.stop(failed.reason))
     try {
       const result = await work(helper)

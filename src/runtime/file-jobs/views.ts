@@ -21,7 +21,7 @@ export interface FilesView {
   readonly path: string
 }
 
-interface InContainer {
+interface InContainer extends Pick<CopyJobOptions, 'helperIds'> {
   readonly view: FilesView
   readonly containerId: string
 }
@@ -42,17 +42,21 @@ async function withView<T>({ view }: InContainer, work: (folder: string) => Prom
   return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
 }
 
+function toOptions({ containerId, helperIds }: InContainer, streams: CopyJobOptions): CopyJobOptions {
+  return { ...streams, subject: containerId, helperIds }
+}
+
 export function statArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
-  const options = { ...streams, subject: request.containerId }
+  const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
 }
 
 export function getArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
-  const options = { ...streams, subject: request.containerId }
+  const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
 }
 
 export function putArchive(request: PutRequest & InContainer, streams: CopyJobOptions) {
-  const options = { ...streams, subject: request.containerId }
+  const options = toOptions(request, streams)
   return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))
 }

@@ -7,7 +7,15 @@
 import { closeSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { folderTar, toWhiteout } from '../layers/archive.ts'
-import { entriesBelow, OPEN_FOLDER, openEntry, openFolderAt, openInRoot, openSealed, readEntries } from '../tree/index.ts'
+import {
+  entriesBelow,
+  OPEN_FOLDER,
+  openEntry,
+  openFolderAt,
+  openInRoot,
+  openSealed,
+  readEntries,
+} from '../tree/index.ts'
 import type { ImageStore } from './image-store.ts'
 import { nowText, recordImage } from './make-image.ts'
 import type { ImageDocument } from './manifest.ts'

@@ -7,7 +7,19 @@
 import { closeSync, fstatSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { entriesBelow, keptAttributes, openContent, openSealed, PATH_MAX, readAt, readIdentity, readLink, toText, type Owner, type TreeEntry } from '../tree/index.ts'
+import {
+  entriesBelow,
+  keptAttributes,
+  openContent,
+  openSealed,
+  PATH_MAX,
+  readAt,
+  readIdentity,
+  readLink,
+  toText,
+  type Owner,
+  type TreeEntry,
+} from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './tar/writer.ts'
 import { OPAQUE_MARK, WHITEOUT_PREFIX } from './whiteouts.ts'

@@ -7,7 +7,19 @@ import { dirname } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
-import { attributeNames, entriesBelow, getAttribute, OPEN_FOLDER, openFolderAt, readEntries, sealTree, toText, walk, within, withRoot } from '../tree/index.ts'
+import {
+  attributeNames,
+  entriesBelow,
+  getAttribute,
+  OPEN_FOLDER,
+  openFolderAt,
+  readEntries,
+  sealTree,
+  toText,
+  walk,
+  within,
+  withRoot,
+} from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0

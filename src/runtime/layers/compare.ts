@@ -1,6 +1,17 @@
 /** Compares two unpacked copies of a layer. */
 import { closeSync, fstatSync } from 'node:fs'
-import { entriesBelow, keptAttributes, openContent, openEntry, openFolderAt, openSealed, readAt, readLink, toText, type TreeEntry } from '../tree/index.ts'
+import {
+  entriesBelow,
+  keptAttributes,
+  openContent,
+  openEntry,
+  openFolderAt,
+  openSealed,
+  readAt,
+  readLink,
+  toText,
+  type TreeEntry,
+} from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
 
 const PART_BYTES = 256 << 10

@@ -7,7 +7,20 @@
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, fstatSync, unlinkSync } from 'node:fs'
 import { posix } from 'node:path'
-import { copyAttributes, entriesBelow, linkFile, makeNode, OPEN_PATH, openInRoot, openSealed, readLink, RESOLVE_NO_SYMLINKS, setTimes, within, type TreeEntry } from '../tree/index.ts'
+import {
+  copyAttributes,
+  entriesBelow,
+  linkFile,
+  makeNode,
+  OPEN_PATH,
+  openInRoot,
+  openSealed,
+  readLink,
+  RESOLVE_NO_SYMLINKS,
+  setTimes,
+  within,
+  type TreeEntry,
+} from '../tree/index.ts'
 import type { TarMember } from './tar/writer.ts'
 
 const FILE_TYPES: Partial<Record<TarMember['type'], number>> = {

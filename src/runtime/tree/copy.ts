@@ -31,10 +31,14 @@ export interface CopyOptions extends AttributeOptions {
    * default everything is copied. The paths are byte strings.
    */
   readonly only?: readonly string[]
+  /** Leaves entries out. It is not asked about folders. */
+  readonly skips?: (facts: Stats) => boolean
   /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
   readonly noOverwriteDirNonDir?: boolean
   readonly signal?: AbortSignal
 }
+
+export const isDevice = (facts: Stats): boolean => facts.isCharacterDevice() || facts.isBlockDevice()
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT } = constants
 /** Maximum depth of folders. A path has at most 4,096 bytes, and each level keeps two descriptors open. */
@@ -98,7 +102,8 @@ class TreeCopy {
     try {
       const facts = fstatSync(source)
       if (facts.isDirectory()) await this.#copyFolder(source, facts, to, as, path, { isChosen, depth })
-      else if (isChosen && !facts.isSocket()) await this.#copyOther(source, facts, to, as, path)
+      else if (isChosen && !facts.isSocket() && this.#options.skips?.(facts) !== true)
+        await this.#copyOther(source, facts, to, as, path)
     } finally {
       closeSync(source)
     }

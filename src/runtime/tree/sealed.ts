@@ -6,14 +6,14 @@ import { closeSync, openSync } from 'node:fs'
 import { maybeCloneMount } from '../userns/kernel.ts'
 import { OPEN_FOLDER } from './syscalls.ts'
 
-export type Access = 'read' | 'write'
+export type TreeAccess = 'read' | 'write'
 
 /**
  * @param root a path that only the host can change
  * @returns a descriptor (OPEN_FOLDER) that the caller closes
  * @throws the system's error
  */
-export function openSealed(root: string, access: Access): number {
+export function openSealed(root: string, access: TreeAccess): number {
   const options = { isRecursive: true, isReadOnly: access === 'read', isInert: true, refusesLinks: true }
   // The slash refuses a file.
   return maybeCloneMount(root && `${root}/`, options) ?? openSync(root, OPEN_FOLDER)
@@ -26,7 +26,7 @@ export interface SealedTree extends Disposable {
 }
 
 /** Works as `openSealed`. @throws the system's error */
-export function sealTree(root: string, access: Access): SealedTree {
+export function sealTree(root: string, access: TreeAccess): SealedTree {
   const fd = openSealed(root, access)
   return { fd, path: `/proc/self/fd/${fd}`, [Symbol.dispose]: () => closeSync(fd) }
 }

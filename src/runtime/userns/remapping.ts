@@ -8,15 +8,13 @@ import { sharedPathOf, type Owner } from '../tree/index.ts'
 import { startHolder } from './holder.ts'
 import { createUserNamespace } from './kernel.ts'
 import { bindRoot, createReachableRoot, MappedFolders, type ReachableRoot } from './mounts.ts'
-import { ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
+import { formatRange, ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
 
 /**
  * Id on the disk for files that the host's root creates in a mapped mount, such as overlayfs' work folder. No container
  * has this id, because their user namespaces do not map it.
  */
 const ROOT_ON_DISK = 2 ** 31
-
-const formatRange = ({ first, count }: IdRange): string => `0 ${first} ${count}`
 
 export interface RemappingSettings {
   readonly execRoot: string

@@ -13,6 +13,9 @@ export interface IdRanges {
   readonly gids: IdRange
 }
 
+/** Returns a line of `uid_map` or `gid_map`. */
+export const formatRange = ({ first, count }: IdRange): string => `0 ${first} ${count}`
+
 export interface AccountTexts {
   readonly passwd: string
   readonly subuid: string
@@ -86,7 +89,7 @@ export function freeRange(...texts: readonly string[]): IdRange {
 }
 
 /** The kernel shows ids that are not mapped as this one. */
-const OVERFLOW_ID = 65_534
+export const OVERFLOW_ID = 65_534
 
 /** Returns the ids that a container sees for ids of the host. */
 export function ownerInside({ uid, gid }: Owner, { uids, gids }: IdRanges): Owner {

@@ -10,7 +10,16 @@ import { uptime } from 'node:os'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
-import { entriesBelow, OPEN_FOLDER, OPEN_PATH, openInRoot, openSealed, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, walk } from '../tree/index.ts'
+import {
+  entriesBelow,
+  OPEN_FOLDER,
+  OPEN_PATH,
+  openInRoot,
+  openSealed,
+  RESOLVE_BENEATH,
+  RESOLVE_NO_SYMLINKS,
+  walk,
+} from '../tree/index.ts'
 
 /** The start of a pass, by the source's clock. */
 export interface PassMark {

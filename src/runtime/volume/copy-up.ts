@@ -7,13 +7,16 @@
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
-import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { internalError, invalidArgument, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { runCopyJob } from '../copy-jobs/index.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
+  copyTree,
+  isDevice,
   isEmptyFolder,
   makeFolderInRoot,
+  ON_PATH,
   OPEN_FOLDER,
   OPEN_PATH,
   openFolderAt,
@@ -22,17 +25,22 @@ import {
   removeEntry,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
+  sealTree,
   sharedPathOf,
+  walk,
   within,
   withRoot,
 } from '../tree/index.ts'
-import { HIGH_ID_ADVICE } from '../userns/subordinate-ids.ts'
+import { HIGH_ID_ADVICE, OVERFLOW_ID, type IdRanges } from '../userns/subordinate-ids.ts'
 
 /** A random text follows, because two nodes may fill a volume on a file server at the same time. */
 const INCOMPLETE = '.essaim-incomplete-'
 const COMPLETE = '.essaim-complete'
 /** Each attempt deletes the earlier ones, so more of them are a container's own files. */
 const MAX_INCOMPLETE = 100
+const HIGH_OWNER = `the id of a file's owner is too high for the user namespace; ${HIGH_ID_ADVICE}`
+
+type CopyUpOptions = Parameters<typeof copyUp>[0]
 
 /**
  * Copies the files with owners, modes, times and capabilities. The volume's folder gets the attributes of the image's
@@ -52,6 +60,8 @@ export async function copyUp(options: {
   readonly isReadOnly?: boolean
   /** The copy also survives a power cut. */
   readonly isDurable?: boolean
+  /** See `CopyJobOptions`. */
+  readonly helperIds?: IdRanges | undefined
 }): Promise<void> {
   if (options.subpath !== undefined && options.isReadOnly !== true) createIfMissing(options.target, options.subpath)
   if (options.copies === false) return
@@ -77,16 +87,11 @@ export async function copyUp(options: {
 }
 
 function explainCopyError(cause: unknown): string {
-  return systemErrorCode(cause) === 'EOVERFLOW'
-    ? `the id of a file's owner is too high for the user namespace; ${HIGH_ID_ADVICE}`
-    : messageOf(cause)
+  return systemErrorCode(cause) === 'EOVERFLOW' ? HIGH_OWNER : messageOf(cause)
 }
 
-async function fill(
-  source: number,
-  volume: number,
-  { rootfs, destination, isDurable = false, isReadOnly = false }: Parameters<typeof copyUp>[0],
-): Promise<void> {
+async function fill(source: number, volume: number, options: CopyUpOptions): Promise<void> {
+  const { isDurable = false, isReadOnly = false } = options
   const takeAttributes = (): void => {
     if (!isReadOnly) copyAttributes(source, volume, fstatSync(source))
   }
@@ -97,17 +102,39 @@ async function fill(
     mkdirSync(within(volume, name), 0o700)
     using opened = new DisposableStack()
     const target = opened.adopt(openInRoot(volume, name, OPEN_FOLDER, RESOLVE_NO_SYMLINKS), closeSync)
-    await runCopyJob(
-      'copyFolder',
-      { source: rootfs, path: destination, target: sharedPathOf(target) },
-      { subject: rootfs },
-    )
+    await copyFiles(source, target, options)
     takeAttributes()
     if (isDurable) await syncFilesystem(`/proc/self/fd/${volume}`)
     renameSync(within(volume, name), within(volume, COMPLETE))
     await moveUp(volume)
   }
   takeAttributes()
+}
+
+async function copyFiles(source: number, target: number, options: CopyUpOptions): Promise<void> {
+  const { rootfs, destination, helperIds } = options
+  const skipsDevices = helperIds !== undefined && (await examineMapped(source)).hasDevices
+  if (helperIds) ON_PATH.chown(target, helperIds.uids.first, helperIds.gids.first)
+  const request = { source: rootfs, path: destination, target: sharedPathOf(target), skipsDevices }
+  await runCopyJob('copyFolder', request, { subject: rootfs, helperIds })
+  if (!skipsDevices) return
+  using from = sealTree(sharedPathOf(source), 'read')
+  using to = sealTree(sharedPathOf(target), 'write')
+  await copyTree(from.fd, to.fd, { skips: (facts) => !isDevice(facts) })
+}
+
+/**
+ * Looks for what a helper in a user namespace cannot copy: devices, and owners that it would take for `nobody`.
+ *
+ * @throws invalid-argument `id-not-mapped`
+ */
+async function examineMapped(folder: number): Promise<{ readonly hasDevices: boolean }> {
+  let hasDevices = false
+  await walk(sharedPathOf(folder), (_path, facts) => {
+    if (facts.uid === OVERFLOW_ID || facts.gid === OVERFLOW_ID) throw invalidArgument('id-not-mapped', HIGH_OWNER)
+    hasDevices ||= isDevice(facts)
+  })
+  return { hasDevices }
 }
 
 /** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */

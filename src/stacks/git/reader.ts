@@ -1,11 +1,11 @@
 /** Reads a checkout in a sandbox (project/process.ts). Files can make a parser take any time and memory. */
-import { chownSync, lstatSync, statSync, writeFileSync } from 'node:fs'
+import { chownSync, lstatSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { relative } from 'node:path'
 import { deserialize } from 'node:v8'
 import { hasCode, invalidArgument } from '../../shared/base/errors.ts'
 import { OWN_USERS } from '../../shared/base/own-users.ts'
-import { asUser, NODE_MOUNTS, READ_FILES, runConfinedToEnd, type Rights } from '../../runtime/confined/index.ts'
+import { asUser, canAnyUserRunNode, NODE_MOUNTS, READ_FILES, runConfinedToEnd } from '../../runtime/confined/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
 import { LocalTrees, type LocalObjects } from '../file-trees/local.ts'
 import type { ObjectSource } from '../file-trees/transfer.ts'
@@ -31,7 +31,7 @@ export async function readProject(
   chownSync(objectsFile, OWN_USERS.git, OWN_USERS.git)
   const sandbox = {
     command: [process.execPath, `--max-old-space-size=${PROJECT_HEAP_MB}`, program],
-    rights: chooseRights(),
+    rights: canAnyUserRunNode() ? asUser('git') : READ_FILES,
     mounts: [
       ...NODE_MOUNTS,
       { source: folder, target: folder },
@@ -50,12 +50,6 @@ export async function readProject(
   const result = JSON.parse(stdout) as ProjectResult
   if ('error' in result) throw invalidArgument('compose-file', result.error)
   return result
-}
-
-/** Outside the package, Essaim's own files may be closed to other users. */
-function chooseRights(): Rights {
-  const isReadableByAll = NODE_MOUNTS.every(({ source }) => (statSync(source).mode & 0o004) !== 0)
-  return isReadableByAll ? asUser('git') : READ_FILES
 }
 
 /** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */
