@@ -13,6 +13,7 @@ const last = process.env['DIE_BEFORE']
 /** Read-only steps are not counted, because they cannot leave an incomplete change. */
 const LOOKING: readonly KernelStep['do'][] = [
   'observe',
+  'link.find',
   'nft.describe',
   'firewall.open',
   'nft.check',
