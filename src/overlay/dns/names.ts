@@ -11,7 +11,7 @@ import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
 import { endpointsByNetwork } from '../plan/network-endpoints.ts'
 import { isSameData } from '../plan/same-data.ts'
-import { BRIEF_TTL_S, NetworkNames, STABLE_TTL_S, type Claim, type LocalMember } from './network-names.ts'
+import { BRIEF_TTL_S, NetworkNames, STABLE_TTL_S, type NameClaim, type LocalMember } from './network-names.ts'
 
 export interface NameEntry {
   readonly addresses: readonly string[]
@@ -20,7 +20,7 @@ export interface NameEntry {
   readonly ttlS: number
 }
 
-function isOpenToOthers({ confined, stack }: Claim, name: string): boolean {
+function isOpenToOthers({ confined, stack }: NameClaim, name: string): boolean {
   const plain = name.replace(/^tasks\./, '')
   return !confined || plain.startsWith(`${stack?.toLowerCase() ?? ''}_`) || !/[._]/.test(plain)
 }

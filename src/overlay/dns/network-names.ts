@@ -14,7 +14,7 @@ export const BRIEF_TTL_S = 5
 /** A lower rank wins. Hostnames also resolve before a task is healthy, because peers may need each other for that. */
 const Rank = { NAME: 0, HOSTNAME: 1, HOSTNAME_NOT_SERVING: 2 } as const
 
-export interface Claim {
+export interface NameClaim {
   readonly rank: (typeof Rank)[keyof typeof Rank]
   /** Name of the stack or Compose project, if any. */
   readonly stack: string | undefined
@@ -26,7 +26,7 @@ export interface Claim {
 }
 
 /** An interface of one of this node's containers. */
-export interface LocalMember extends Pick<Claim, 'stack' | 'confined'> {
+export interface LocalMember extends Pick<NameClaim, 'stack' | 'confined'> {
   readonly sandbox: SandboxRecord
   readonly endpoint: EndpointRecord
 }
@@ -44,7 +44,7 @@ export interface NameSources {
 export class NetworkNames {
   readonly sources: NameSources
   readonly name: string
-  readonly claims = new Map<string, Claim[]>()
+  readonly claims = new Map<string, NameClaim[]>()
   /** Names for PTR answers, by address. */
   readonly pointers = new Map<string, string>()
   readonly #pair: SubnetPair | undefined
@@ -70,7 +70,7 @@ export class NetworkNames {
     return this.claims.get(name)?.some(({ rank }) => rank === Rank.NAME) === true
   }
 
-  #put(names: readonly string[], claim: Claim): void {
+  #put(names: readonly string[], claim: NameClaim): void {
     for (const given of names) {
       const name = given.toLowerCase()
       if (name === '') continue
