@@ -54,7 +54,8 @@ command_of() {
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
     haproxy-3) echo "$seeded SCALE=$minutes npm run -s test:haproxy-3" ;;
     escape-* | apps) echo "$seeded $run_tests $1" ;;
-    apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests apps" ;;
+    # inside.test.ts compares crun with runc.
+    apps-runc) echo "$seeded ESSAIM_TEST_RUNTIME=runc $run_tests" test/apps/!(inside).test.ts ;;
     slowest-*) echo "$seeded $run_tests $(files_of "$1")" ;;
     long-*) echo "$seeded ROUNDS=$minutes ESSAIM_TEST_ROUNDS=$((2 * minutes)) $run_tests $(files_of "$1")" ;;
   esac
