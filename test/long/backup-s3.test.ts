@@ -26,6 +26,11 @@ test('S3 keeps a backup in a new bucket, and a wrong secret key is named', { ski
     rmSync(root, { recursive: true, force: true, maxRetries: 5 })
   })
   await eventually('SeaweedFS to answer', () => fetch('http://127.0.0.1:8333/'))
+  // It answers before its storage has registered, and fails each upload until then.
+  await eventually('the storage of SeaweedFS', async () => {
+    const status = await fetch('http://127.0.0.1:9333/dir/status')
+    return /"Free": *[1-9]/.test(await status.text())
+  })
   const target = { url: 's3:http://127.0.0.1:8333/backups/shop', user: 'shop', password: 'sesame', region: 'eu-west-3' }
   await roundTrip(target, root)
   await using refused = await openSession({ ...target, password: 'wrong' }, root)
