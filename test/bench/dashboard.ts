@@ -38,8 +38,8 @@ await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')]
 await using browser = await TestBrowser.start()
 using dashboard = await LocalDashboard.start(['-H', `unix://${manager.socket}`])
 
-async function createService(Name: string, Replicas: number, role: string): Promise<void> {
-  const TaskTemplate = { ContainerSpec: { Image: 'demo:1' }, Placement: { Constraints: [`node.role==${role}`] } }
+async function createService(Name: string, Replicas: number, constraint: string): Promise<void> {
+  const TaskTemplate = { ContainerSpec: { Image: 'demo:1' }, Placement: { Constraints: [constraint] } }
   const spec = { Name, Mode: { Replicated: { Replicas } }, TaskTemplate }
   const { status, body } = await manager.api('POST', '/services/create', spec)
   if (status !== 201) throw new Error(JSON.stringify(body))
@@ -78,7 +78,7 @@ async function measureFrames(page: Page, name: string, role: string): Promise<re
   await page.evaluate(
     `times = []; void (function note() { requestAnimationFrame((at) => { times.push(at); note() }) })()`,
   )
-  await createService(name, role === 'worker' ? 50 : 2, role)
+  await createService(name, role === 'worker' ? 50 : 2, `node.role==${role}`)
   for (let step = 0; step < 50; step += 1) await Promise.all([page.mouse.move(300 + step * 20, 450), sleep(100)])
   return page.evaluate('times.slice(1).map((at, index) => at - times[index]).sort((a, b) => a - b)')
 }
@@ -89,8 +89,14 @@ async function measure(size: string, role: string): Promise<readonly Row[]> {
   const changed = [] as number[]
   for (let round = 0; round < ROUNDS; round += 1) {
     const { page, shownMs } = await visit()
+    // A large map draws only the cells near the window.
+    const firstNode = await page
+      .locator('.map-head', { hasText: role === 'worker' ? role : 'leader' })
+      .locator('a')
+      .first()
+      .textContent()
     const startedMs = performance.now()
-    await createService(`${role}${round}`, 1, role)
+    await createService(`${role}${round}`, 1, `node.hostname==${firstNode}`)
     await untilShown(page, `[data-service="${role}${round}"]`)
     changed.push(performance.now() - startedMs)
     shown.push(shownMs)
@@ -113,7 +119,7 @@ async function measure(size: string, role: string): Promise<readonly Row[]> {
   ]
 }
 
-await createService('web', 3, 'manager')
+await createService('web', 3, 'node.role==manager')
 const small = await measure('1 node', 'manager')
 const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
 const agents = new AgentProcesses(token, nodes, ['127.0.0.1:2377'], manager.host.enter([process.execPath]))
@@ -121,7 +127,7 @@ try {
   await agents.joined()
   await agents.connect()
   const replicas = Math.ceil(tasks / SERVICES)
-  for (let index = 0; index < SERVICES; index += 1) await createService(`app${index}`, replicas, 'worker')
+  for (let index = 0; index < SERVICES; index += 1) await createService(`app${index}`, replicas, 'node.role==worker')
   await agents.running(replicas * SERVICES)
   print([...small, ...(await measure(`${nodes} nodes, ${tasks} tasks`, 'worker'))])
 } finally {

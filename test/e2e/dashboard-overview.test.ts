@@ -98,3 +98,20 @@ test('the page says that its connection is lost, keeps the old data, and follows
   await awaitCells(page, '[data-service=mail]', 2)
   assert.deepEqual(browser.faults, [])
 })
+
+test('a large map draws only the cells near the window, and describes all nodes to screen readers', async () => {
+  const flags = '--detach --name many --replicas 250 --constraint node.hostname==nowhere'
+  await manager.docker('service', 'create', ...flags.split(' '), 'demo:1')
+  await using page = await browser.open(await dashboard.link(), { viewport: { width: 400, height: 200 } })
+  const comb = page.locator('[role=img][aria-label="250 tasks of many"]')
+  await comb.waitFor({ state: 'attached' })
+  await awaitCells(page, '[data-service=many]', 0)
+  // A problem that comes or goes moves the map.
+  await eventually('the cells', async () => {
+    await page.locator('.homeless').scrollIntoViewIfNeeded()
+    return (await comb.locator('[data-task]').count()) === 250
+  })
+  await page.evaluate('scrollTo(0, 0)')
+  await awaitCells(page, '[data-service=many]', 0)
+  assert.deepEqual(browser.faults, [])
+})

@@ -22,10 +22,12 @@ export const formatPercent = (share: number): string => `${scale(share * 100)}%`
 export const formatCount = (count: number, one: string, many = `${one}s`): string =>
   `${count.toLocaleString('en')} ${count === 1 ? one : many}`
 
+const LIST_FORMAT = new Intl.ListFormat('en-GB')
+
 /** Formats `a, b and c`. Names beyond the limit are counted. */
 export function formatList(names: readonly string[], limit = 4): string {
   const shown = names.length > limit ? [...names.slice(0, limit - 1), `${names.length - limit + 1} more`] : names
-  return new Intl.ListFormat('en-GB').format(shown)
+  return LIST_FORMAT.format(shown)
 }
 
 /** Formats a duration in its largest unit: `3 minutes`. */

@@ -13,6 +13,8 @@ const MAX_LABEL = 7
 interface HoneycombProps extends CombSize {
   /** A hole is an empty cell. */
   readonly cells: readonly (Cell | undefined)[]
+  /** Without its cells, the comb still has its size, and its description for screen readers. */
+  readonly drawsCells: boolean
 }
 
 /** Draws the tasks of one node. Cells stay in the document when their task ends, so CSS can fill and empty them. */
@@ -22,7 +24,7 @@ export class Honeycomb extends Component<HoneycombProps> {
     return JSON.stringify(next) !== JSON.stringify(this.props)
   }
 
-  override render({ cells, columns, rows }: HoneycombProps) {
+  override render({ cells, columns, rows, drawsCells }: HoneycombProps) {
     const tasks = cells.filter((cell) => cell !== undefined)
     const names = formatList([...new Set(tasks.map(({ service }) => service))], 12)
     const width = columns * WIDTH
@@ -34,9 +36,10 @@ export class Honeycomb extends Component<HoneycombProps> {
         role="img"
         aria-label={`${formatCount(tasks.length, 'task')}${names && ` of ${names}`}`}
       >
-        {layOutComb({ columns, rows }).map(({ x, y }, place) =>
-          drawCell(cells[place], x, y, columns <= LABELLED_COLUMNS),
-        )}
+        {drawsCells &&
+          layOutComb({ columns, rows }).map(({ x, y }, place) =>
+            drawCell(cells[place], x, y, columns <= LABELLED_COLUMNS),
+          )}
       </svg>
     )
   }

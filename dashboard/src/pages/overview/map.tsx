@@ -1,4 +1,5 @@
 /** The map of the cluster: each node is a piece of honeycomb, and each task is a cell. */
+import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo, useRef } from 'preact/hooks'
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
@@ -7,11 +8,14 @@ import { useUsage } from '../../data/cluster.ts'
 import { Store, useStore } from '../../data/store.ts'
 import { compareNames, describeNode, formatBytes, formatCores, Meter, nodeNameOf, State } from '../../ui/index.ts'
 import { toCells, type MapFacts } from './cells.ts'
-import { assignPlaces, planCombSize, type Cell } from './comb.ts'
+import { assignPlaces, planCombSize, type Cell, type CombSize } from './comb.ts'
 import { Honeycomb } from './honeycomb.tsx'
+import { useIsNearWindow } from './near-window.ts'
 
 /** Above this number, nodes are drawn smaller. */
 const MANY_NODES = 12
+/** Above this number, only the cells near the window are drawn. A smaller map is complete, also in print. */
+const MANY_CELLS = 500
 
 type Combs = ReadonlyMap<string, readonly (Cell | undefined)[]>
 
@@ -38,6 +42,7 @@ export function ClusterMap(facts: MapFacts) {
   const size = planCombSize(Math.max(0, ...[...combs.values()].map(({ length }) => length)))
   const nodes = facts.nodes.toSorted((a, b) => compareNames(nodeNameOf(a), nodeNameOf(b)))
   const homeless = combs.get('')
+  const isLarge = (nodes.length + (homeless ? 1 : 0)) * size.columns * size.rows > MANY_CELLS
   const onClick = (event: Event): void => {
     const service = findCell(event)?.dataset['service']
     if (service !== undefined) navigate(href('services', service))
@@ -50,20 +55,46 @@ export function ClusterMap(facts: MapFacts) {
       onClick={onClick}
     >
       {nodes.map((node) => (
-        <div key={node.ID} class={`card map-node tone-${describeNode(node).tone}`}>
-          <NodeHead node={node} />
-          <Honeycomb cells={combs.get(node.ID) ?? []} {...size} />
+        <CombCard
+          key={node.ID}
+          look={`tone-${describeNode(node).tone}`}
+          head={<NodeHead node={node} />}
+          cells={combs.get(node.ID) ?? []}
+          size={size}
+          isLazy={isLarge}
+        >
           <NodeMeters node={node} usage={usage.get(node.ID)} />
-        </div>
+        </CombCard>
       ))}
       {homeless && (
-        <div class="card map-node homeless">
-          <h3>Waiting for a node</h3>
-          <Honeycomb cells={homeless} {...size} />
+        <CombCard look="homeless" head={<h3>Waiting for a node</h3>} cells={homeless} size={size} isLazy={isLarge}>
           <p class="muted small">No node can take these tasks now. Their service says why.</p>
-        </div>
+        </CombCard>
       )}
       <Tooltip combs={combs} />
+    </div>
+  )
+}
+
+interface CombCardProps {
+  /** A class of overview.css. */
+  readonly look: string
+  readonly head: ComponentChildren
+  readonly cells: readonly (Cell | undefined)[]
+  readonly size: CombSize
+  /** Draws the cells only near the window. Texts and links are always there, for the keyboard and for searching. */
+  readonly isLazy: boolean
+  readonly children: ComponentChildren
+}
+
+function CombCard({ look, head, cells, size, isLazy, children }: CombCardProps) {
+  const card = useRef<HTMLDivElement>(null)
+  const isNear = useIsNearWindow(card)
+  return (
+    <div ref={card} class={`card map-node ${look}`}>
+      {head}
+      <Honeycomb cells={cells} drawsCells={isNear || !isLazy} {...size} />
+      {children}
     </div>
   )
 }
