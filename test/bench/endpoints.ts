@@ -7,7 +7,8 @@
  * 50 services on these overlays, and run on simulated agents (kit/fleet.ts). A change starts one more task there. The
  * worker hears of it twice: when the task has an address, and when it serves.
  *
- * CPU time is that of the worker's essaimd, with all threads. The median leaves out the audit, which runs every 30 s.
+ * CPU time is that of the worker's essaimd, with all threads, in the 1.1 s after a change.
+ * The median leaves out the audit, which runs every 30 s.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -30,7 +31,8 @@ const SERVICES = 50
 const OWN_REPLICAS = 2
 /** Long enough for both halves of a change, each with the worker's longest pause. */
 const PERIOD_MS = 1_100
-const IDLE_PERIODS = 3
+/** A worker that needs less CPU time in a period has caught up. */
+const QUIET_MS = 30
 
 await using cluster = await TestCluster.start({ name: 'bendp', prefix: '198.18.152', hosts: ['m1', 'w1'] })
 const manager = cluster.host('m1')
@@ -92,13 +94,10 @@ async function measure(agents: AgentProcesses, replicas: number): Promise<readon
   await forAll(SERVICES, (service) => scale(service, replicas))
   await agents.running(endpoints)
   await awaitEndpoints(endpoints)
+  await eventually('the worker to be quiet', async () => (await measureCpuMs(1)) < QUIET_MS)
   const changingMs = await measureCpuMs(changes, (service) => scale(service, replicas + 1))
   await awaitEndpoints(endpoints + changes)
-  const idleMs = await measureCpuMs(IDLE_PERIODS)
-  return [
-    row(`${endpoints} endpoints: CPU for a task that starts elsewhere`, changingMs - idleMs, 'ms'),
-    row(`${endpoints} endpoints: CPU at rest in the same time, not included above`, idleMs, 'ms'),
-  ]
+  return [row(`${endpoints} endpoints: CPU for a task that starts elsewhere`, changingMs, 'ms')]
 }
 
 const token = await manager.docker('swarm', 'join-token', '--quiet', 'worker')
