@@ -79,7 +79,7 @@ describe('a name that leads out of its folder', () => {
     const name = `${climbing}/document`
     const text = await build(`FROM scratch\nCOPY <<${name} /x/\nevil\n${name}\n`)
     assert.deepEqual(readdirSync(outside), [])
-    assert.match(text, HAS_CHECKS ? /must be a file name without a path/ : /ENOENT/)
+    assert.match(text, HAS_CHECKS ? /must be a file name without a path/ : /no such file or directory/)
   })
 
   test('a build writes nothing outside its folder through the name of a file from the web', async () => {
