@@ -45,6 +45,8 @@ test('the bill of materials of a package names the npm packages in its files, an
     const listed = new Set(components.map(({ name }) => name))
     assert.deepEqual([...found.difference(listed)], [])
     assert.ok(listed.has('preact') && !listed.has('eslint'))
+    const licences = shell(`dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards '*/licences.txt'`)
+    for (const name of ['pino', 'preact']) assert.ok(licences.includes(name), name)
   }
 })
 
