@@ -1,13 +1,13 @@
 /** Provides the files of a build. The client sends them, or they are fetched from an address. */
 import { createReadStream, createWriteStream, lstatSync } from 'node:fs'
 import { chmod, copyFile, mkdtemp, rm } from 'node:fs/promises'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument, notImplemented, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { extract, resolveWithin } from '../../runtime/layers/index.ts'
-import { readTextInRoot, removeWhere } from '../../runtime/tree/index.ts'
+import { readTextInRoot, removeWhere, sealTree } from '../../runtime/tree/index.ts'
 import type { LoopbackAccess } from '../../runtime/registry/index.ts'
 import type { ContextFiles, NamedContext, NamedFiles } from './contract.ts'
 import { isArchive } from './copy.ts'
@@ -135,7 +135,7 @@ export class ContextFolders {
     if (confinement !== undefined)
       loopback = confinement.onlyPublicDownloads ? { nodeAddresses: confinement.nodeAddresses } : 'never'
     if (isRepository(url)) return await cloneRepository(url, folder, signal, loopback, { keepsGitFolder: true })
-    await saveTo(await openUrl(url, signal, loopback), join(folder, fileNameOf(url) ?? 'download'), signal)
+    await saveTo(await openUrl(url, signal, loopback), folder, fileNameOf(url) ?? 'download', signal)
     return folder
   }
 
@@ -159,7 +159,7 @@ export class ContextFolders {
       throw invalidArgument('bad-context', `remote context ${url} is neither a web address nor a git repository`)
     const download = `${this.#folder}.download`
     try {
-      await saveTo(await openUrl(url, signal), download, signal)
+      await saveTo(await openUrl(url, signal), dirname(download), basename(download), signal)
       if (await isArchive(download)) return await this.#fetchMain(createReadStream(download))
       // The address is a single Dockerfile, so there are no other files. As in Docker, the requested path is ignored.
       await copyFile(download, join(this.#folder, 'Dockerfile'))
@@ -192,13 +192,14 @@ function unpack(archive: Readable, folder: string, signal: AbortSignal): Promise
   })
 }
 
-/** Writes a stream to a file. @throws resource-exhausted `no-space` */
-export async function saveTo(source: Readable, path: string, signal: AbortSignal): Promise<void> {
+/** Writes a stream to a file, whose name a URL may have chosen. @throws resource-exhausted `no-space` */
+export async function saveTo(source: Readable, folder: string, name: string, signal: AbortSignal): Promise<void> {
+  using sealed = sealTree(folder, 'write')
   try {
-    await pipeline(source, createWriteStream(path, { mode: 0o600 }), { signal })
+    await pipeline(source, createWriteStream(`${sealed.path}/${name}`, { mode: 0o600 }), { signal })
   } catch (error) {
     throw systemErrorCode(error) === 'ENOSPC'
-      ? resourceExhausted('no-space', `write ${path}: no space left on device`, { cause: error })
+      ? resourceExhausted('no-space', `write ${name}: no space left on device`, { cause: error })
       : error
   }
 }

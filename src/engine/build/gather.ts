@@ -78,7 +78,7 @@ async function download(
     return { ...(await findSource(checkout, '/', options)), isWhole: true }
   }
   const name = fileNameOf(url) ?? '__unnamed__'
-  await saveTo(await parts.openUrl(url, signal, loopback), join(folder, name), signal)
+  await saveTo(await parts.openUrl(url, signal, loopback), folder, name, signal)
   if (checksum !== '') await checkDigest(join(folder, name), url, checksum)
   return await findSource(folder, name, options)
 }

@@ -9,6 +9,7 @@ import { closeSync, constants, openSync } from 'node:fs'
 import { opendir, rename, rmdir, unlink } from 'node:fs/promises'
 import { systemErrorCode } from '../../shared/base/errors.ts'
 import { within } from './names.ts'
+import { openSealed } from './sealed.ts'
 import { OPEN_FOLDER } from './syscalls.ts'
 
 /** Each level keeps two descriptors open. Deeper folders are moved to the top, and deleted from there. */
@@ -22,7 +23,7 @@ const MAX_DEPTH = 32
  */
 export async function deleteTree(path: string): Promise<void> {
   if (await deleteUnlessFilled(path, false)) return
-  const top = openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
+  const top = openSealed(path, 'write')
   try {
     for (let moved = true; moved;) moved = await emptyFolder(top, top, 0)
   } finally {

@@ -6,12 +6,11 @@
  * - `local.ts` turns a folder into objects. It runs on every system on which the `essaim` command runs.
  * - `project.ts` chooses the files of a build or a mount, and `selection.ts` those that a Dockerfile can read.
  * - `transfer.ts` sends the objects that the other side lacks.
- * - `store.ts` keeps the objects of each stack on a node, and `checkout.ts` turns them into a folder again.
+ * - `store.ts` keeps the objects of each stack on a node. `../images/checkout.ts` turns them into a folder again.
  *
  * Promises: the store treats every object as hostile. No stack can read, or learn about, the objects of another.
  */
-export { Checkouts } from './checkout.ts'
-export { TREE_DIGEST } from './format.ts'
+export { TREE_DIGEST, type TreeMember } from './format.ts'
 export { LocalTrees, type ScanOptions } from './local.ts'
 export { FileStore, type FileStoreOptions, type StackFiles } from './store.ts'
 export { sendTree, type ObjectSource } from './transfer.ts'

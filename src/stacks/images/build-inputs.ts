@@ -2,7 +2,7 @@
 import type { BuildConfinement, ContextFiles, NamedContext } from '../../engine/build/index.ts'
 import { dataLoss, failedPrecondition, permissionDenied } from '../../shared/base/errors.ts'
 import type { BuildOrder, OrderedFiles } from '../../shared/peer/calls/builds.ts'
-import type { Checkouts } from '../file-trees/index.ts'
+import type { Checkouts } from './checkout.ts'
 import { fetchImage } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
 import type { ImageParts } from './parts.ts'

@@ -10,7 +10,8 @@ import { constants, createZstdCompress, zstdCompressSync } from 'node:zlib'
 import fc from 'fast-check'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { ProjectFiles } from '../../../src/cli/stack/project-files.ts'
-import { Checkouts, FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
+import { FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
+import { Checkouts } from '../../../src/stacks/images/checkout.ts'
 import { readPack } from '../../../src/stacks/file-trees/transfer.ts'
 
 const root = fs.mkdtempSync(join(tmpdir(), 'file-trees-'))

@@ -3,7 +3,7 @@
  * content of files, and it arrives in parts.
  *
  * The client is not trusted. An entry is accepted only if its parent was announced earlier as a folder, and not as a
- * symbolic link. So nothing is written outside the destination.
+ * symbolic link. So nothing is written outside the destination, which is also sealed.
  */
 import {
   chmodSync,
@@ -24,7 +24,7 @@ import protobuf from 'protobufjs/minimal.js'
 import { Packet, Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
 import { internalError, invalidArgument, resourceExhausted, systemErrorCode } from '../../../shared/base/errors.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
-import { FileWriter } from '../../../runtime/tree/index.ts'
+import { FileWriter, sealTree } from '../../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
 export interface FolderRequest {
@@ -101,8 +101,10 @@ export async function receiveFolder(session: Session, request: FolderRequest): P
     ...(request.excluded === undefined ? {} : { 'exclude-patterns': request.excluded }),
   })
   const saved = request.keep === true ? await takeEntries(request.destination) : undefined
+  using sealed = sealTree(request.destination, 'write')
   const call = session.open('/moby.filesync.v1.FileSync/DiffCopy', metadata, request.signal)
-  const receiver = new Receiver(call, request, new Map(saved?.entries.map((entry) => [entry.path, entry])))
+  const kept = new Map(saved?.entries.map((entry) => [entry.path, entry]))
+  const receiver = new Receiver(call, { ...request, destination: sealed.path }, kept)
   try {
     for await (const batch of call.batches) await receiver.take(batch)
     const bytes = await receiver.finish()
@@ -219,10 +221,8 @@ class Receiver {
     this.hasChanged ||= this.#kept.size > 0
     // Remove files that the client no longer has. If the parent folder was removed or replaced, they are already gone.
     for (const path of this.#kept.keys())
-      if (this.#folders.has(dirname(path)))
-        await rm(join(this.#request.destination, path), { recursive: true, force: true })
-    for (const { path, original } of this.#links)
-      linkSync(join(this.#request.destination, original), join(this.#request.destination, path))
+      if (this.#folders.has(dirname(path))) await rm(this.#pathOf(path), { recursive: true, force: true })
+    for (const { path, original } of this.#links) linkSync(this.#pathOf(original), this.#pathOf(path))
     // Adding files changes a folder's modification time, so set it last. Inner folders come first.
     for (const stat of [...this.#folders.values()].reverse()) if (stat !== undefined) this.#setAttributes(stat)
     return this.#bytes
@@ -235,15 +235,16 @@ class Receiver {
     }
   }
 
+  #pathOf(path: string): string {
+    return `${this.#request.destination}/${path}`
+  }
+
   #add(stat: FileStat): void {
     const id = this.#count
     this.#count += 1
     const { path, mode, linkName } = stat
-    const bad = (why: string): Error =>
-      invalidArgument('bad-context', `the client sent ${JSON.stringify(path)}, ${why}`)
-    if (BAD_PATH.test(path)) throw bad('which is not a path inside the folder')
-    if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
-    const target = `${this.#request.destination}/${path}`
+    checkPath(path, this.#folders)
+    const target = this.#pathOf(path)
     const isThere = this.#isKept(stat)
     this.entries.push(stat)
     if (has(mode, MODE.folder)) {
@@ -256,7 +257,8 @@ class Receiver {
     } else if ([MODE.device, MODE.pipe, MODE.socket, MODE.irregular].some((bit) => has(mode, bit))) {
       // Skip devices, pipes and sockets.
     } else if (linkName !== '') {
-      if (!this.#files.has(linkName)) throw bad(`a link to ${JSON.stringify(linkName)}, which it did not send`)
+      if (!this.#files.has(linkName))
+        throw badEntry(path, `a link to ${JSON.stringify(linkName)}, which it did not send`)
       this.#links.push({ path, original: linkName })
     } else {
       this.#files.add(path)
@@ -282,7 +284,7 @@ class Receiver {
     // Always create hard links again: the file they name may have been replaced.
     const isHardLink = stat.linkName !== '' && !has(stat.mode, MODE.link)
     if (isSame && !isHardLink) return true
-    rmSync(join(this.#request.destination, stat.path), { recursive: true, force: true })
+    rmSync(this.#pathOf(stat.path), { recursive: true, force: true })
     return false
   }
 
@@ -309,7 +311,7 @@ class Receiver {
   #create(id: number, { path }: FileStat): { readonly fd: number; readonly writer: FileWriter } {
     if (this.#open.size === MAX_OPEN_FILES)
       throw invalidArgument('bad-context', `the client sends more than ${MAX_OPEN_FILES} files at the same time`)
-    const fd = openSync(join(this.#request.destination, path), 'wx', 0o600)
+    const fd = openSync(this.#pathOf(path), 'wx', 0o600)
     const file = { fd, writer: new FileWriter(fd) }
     this.#open.set(id, file)
     return file
@@ -317,7 +319,7 @@ class Receiver {
 
   /** Sets mode and modification time. The owner is root, as in every build context. */
   #setAttributes({ path, mode, modifiedNs }: FileStat): void {
-    const target = join(this.#request.destination, path)
+    const target = this.#pathOf(path)
     const special =
       (has(mode, MODE.setUser) ? 0o4000 : 0) |
       (has(mode, MODE.setGroup) ? 0o2000 : 0) |
@@ -325,6 +327,15 @@ class Receiver {
     if (!has(mode, MODE.link)) chmodSync(target, (mode & 0o777) | special)
     lutimesSync(target, modifiedNs / 1e9, modifiedNs / 1e9)
   }
+}
+
+function checkPath(path: string, folders: ReadonlyMap<string, unknown>): void {
+  if (BAD_PATH.test(path)) throw badEntry(path, 'which is not a path inside the folder')
+  if (!folders.has(dirname(path))) throw badEntry(path, 'whose folder it did not send')
+}
+
+function badEntry(path: string, why: string): Error {
+  return invalidArgument('bad-context', `the client sent ${JSON.stringify(path)}, ${why}`)
 }
 
 /** Decodes the fields of fsutil's `Stat` that we use. */

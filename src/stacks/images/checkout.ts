@@ -2,15 +2,14 @@
  * Writes a stored tree into a folder. If the folder has an earlier tree, only the differences are written.
  *
  * No link is followed: names are unique in their folder, and an entry is removed before another type takes its name.
- * No other process may write to the folder.
+ * The folder is sealed too. No other process may write to it.
  */
 import { chmodSync, closeSync, mkdirSync, openSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { TreeMember } from './format.ts'
-import type { StackFiles } from './store.ts'
+import { sealTree } from '../../runtime/tree/index.ts'
+import type { StackFiles, TreeMember } from '../file-trees/index.ts'
 
 /** More than the builder keeps. Beyond it, the oldest is forgotten, and written anew at its next use. */
 const MAX_FOLDERS = 100
@@ -27,7 +26,8 @@ export class Checkouts {
   async write(files: StackFiles, tree: string, folder: string, signal: AbortSignal): Promise<void> {
     const before = readdirSync(folder).length === 0 ? undefined : this.#trees.get(folder)
     this.#trees.delete(folder)
-    await writeFolder({ files, signal }, folder, tree, before)
+    using sealed = sealTree(folder, 'write')
+    await writeFolder({ files, signal }, sealed.path, tree, before)
     this.#trees.set(folder, tree)
     for (const oldest of [...this.#trees.keys()].slice(0, -MAX_FOLDERS)) this.#trees.delete(oldest)
   }
@@ -46,11 +46,11 @@ async function writeFolder(writing: Writing, path: string, digest: string, befor
   if (entries === undefined) throw files.lost(digest)
   const old = new Map((before === undefined ? [] : files.readFolder(before))?.map((entry) => [entry.Name, entry]))
   const kept = new Set(entries.filter((entry) => canKeep(old.get(entry.Name), entry)).map(({ Name }) => Name))
-  for (const name of readdirSync(path)) if (!kept.has(name)) await rm(join(path, name), { recursive: true })
+  for (const name of readdirSync(path)) if (!kept.has(name)) await rm(`${path}/${name}`, { recursive: true })
   for (const entry of entries) {
     signal.throwIfAborted()
     const present = kept.has(entry.Name) ? old.get(entry.Name) : undefined
-    if (!isDeepStrictEqual(present, entry)) await writeEntry(writing, join(path, entry.Name), entry, present)
+    if (!isDeepStrictEqual(present, entry)) await writeEntry(writing, `${path}/${entry.Name}`, entry, present)
   }
 }
 
