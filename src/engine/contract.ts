@@ -23,7 +23,7 @@ import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
-import type { HeldRemapping } from '../runtime/userns/index.ts'
+import type { FolderMapping, HeldRemapping } from '../runtime/userns/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
 import type { BlockedDestinations } from '../overlay/contract.ts'
 
@@ -207,6 +207,8 @@ export interface EngineProcess {
    * @throws resource-exhausted `no-free-ids`; failed-precondition `cannot-remap`
    */
   holdRemapping(userNamespace: string | undefined): Promise<HeldRemapping>
+  /** Returns the mapping that gives folders the sandbox's shifted owners, or undefined if this node cannot map layers. */
+  sandboxMapping(): FolderMapping | undefined
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
   start(): Promise<void>
   /** Stops the engine. The containers keep running. */

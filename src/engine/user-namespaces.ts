@@ -1,10 +1,19 @@
 /** Decides which user namespace a container has, and which of its mounts get that namespace's owners. */
-import { canAnyUserRunNode } from '../runtime/confined/index.ts'
+import { canAnyUserRunNode, openSandboxNamespaces, type FileOwners } from '../runtime/confined/index.ts'
 import { mayHang } from '../runtime/file-jobs/index.ts'
 import type { MapFolder } from '../runtime/layers/contract.ts'
 import type { OciMount } from '../runtime/oci/runtime-spec.ts'
-import { readLockedOptions, type IdRanges, type NamespaceUser, type Remapping } from '../runtime/userns/index.ts'
+import {
+  MappedFolders,
+  probeLayers,
+  readLockedOptions,
+  type FolderMapping,
+  type IdRanges,
+  type NamespaceUser,
+  type Remapping,
+} from '../runtime/userns/index.ts'
 import type { Volume } from '../shared/api-types/volumes.ts'
+import { messageOf } from '../shared/base/errors.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
 import type { MountRecord } from './record.ts'
@@ -85,11 +94,40 @@ export function hostIdsOf({ userNamespaces }: EngineContext, container: Containe
 }
 
 /**
- * Returns the ids of the helper that copies a container's files, or undefined for the host's. With `--userns-remap`,
- * a container may have folders of the host, which `docker cp` reaches as in Docker.
+ * Decides the rights of the helper that copies a container's files. With `--userns-remap`, a container may have folders
+ * of the host, which `docker cp` reaches as in Docker.
+ *
+ * @param ids the container's ids on the host
  */
-export function chooseHelperIds({ facts }: Container, ids: IdRanges | undefined): IdRanges | undefined {
-  return facts.userNamespace !== undefined && canAnyUserRunNode() ? ids : undefined
+export function chooseOwners({ facts }: Container, ids: IdRanges | undefined): FileOwners {
+  if (ids === undefined) return { kind: 'unchanged' }
+  const { uids, gids } = ids
+  if (facts.userNamespace !== undefined && canAnyUserRunNode()) return { kind: 'stack', ids: { uids, gids } }
+  return { kind: 'unchanged', user: { uid: uids.first, gid: gids.first } }
+}
+
+/**
+ * Creates the user namespaces of the sandbox for files, and logs what the machine cannot do. Call this after
+ * `UserNamespaces.start`.
+ *
+ * @returns see `EngineProcess.sandboxMapping`
+ */
+export async function probeSandbox({ options }: EngineContext): Promise<FolderMapping | undefined> {
+  const namespaces = await openSandboxNamespaces()
+  if ('problem' in namespaces) {
+    options.logger.warn({ reason: namespaces.problem }, "all copies of files keep the host's user 0 on this node")
+    return undefined
+  }
+  const mapping = { mapFolders: () => new MappedFolders(options.execRoot, namespaces.forMounts) }
+  let reason = "only their owner can read Essaim's own files"
+  try {
+    probeLayers(mapping, options)
+    if (canAnyUserRunNode()) return mapping
+  } catch (error) {
+    reason = messageOf(error)
+  }
+  options.logger.info({ reason }, "COPY and ADD keep the host's user 0 on this node")
+  return undefined
 }
 
 /** Converts the paths of a container's files to paths that have its host ids. They are valid until this is disposed of. */

@@ -160,7 +160,11 @@ test("docker cp has the rights of the stack's root, and not those of the host's"
     await run(`docker cp ${id}:/ - >all.tar && tar -tf all.tar && rm all.tar`),
     /secrets\/token.*special\/program/s,
   )
-  await assert.rejects(run(`docker cp - ${id}:/seed <special.tar`), /cannot copy a device file/)
+  await run(`docker cp - ${id}:/seed <special.tar`)
+  await assert.rejects(
+    inside('crun', 'test -b /seed/special/dev/disk && cat /seed/special/dev/disk'),
+    /not permitted|denied/,
+  )
 })
 
 test("a process that has escaped from its container reaches neither the node's files nor another stack", async () => {

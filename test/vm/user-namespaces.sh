@@ -46,6 +46,17 @@ for runtime in crun runc; do
   check 'it has its ids and settings' '^0 300000 65536 777 67108864 0$' docker exec $runtime sh -ec "$report"
 done
 
+mkdir -p /tmp/context/files
+mknod /tmp/context/files/disk b 8 0
+tar -cf /tmp/context/files.tar -C /tmp/context/files --owner 4294967294 --group 6 disk
+printf 'FROM app:1 AS first\nCOPY --chown=7 Dockerfile /own\nFROM app:1\nCOPY --from=first /own /\nADD files.tar /\n' >/tmp/context/Dockerfile
+check 'COPY and ADD work on mapped layers' 'Successfully tagged' essaim build --tag built:1 /tmp/context
+check 'they have no user 0' '^0$' sh -c "grep -c 'user 0 on this node' /tmp/essaimd.log || true"
+check 'the image starts' . docker run --detach --name built --userns host built:1 sleep 9999
+check 'docker cp writes to a running container' '' sh -c 'docker cp - built:/bin </tmp/context/files.tar'
+check 'all files have their owners' '^7 -.{10}4294967294 b.{10}4294967294 b' docker exec built busybox stat -c '%u %A' /own /disk /bin/disk
+check 'docker cp reads from a user namespace' root sh -c 'docker cp crun:/etc/passwd - | tar -xO'
+
 cat >/tmp/compose.yaml <<'END'
 services:
   web:

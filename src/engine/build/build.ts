@@ -22,7 +22,7 @@ import { machinePlatform, parsePlatform } from '../../runtime/image/platform.ts'
 import { ADDED_DOCKERFILE, ContextFolders } from './context.ts'
 import type { BuildRequest, NamedContext, NamedImage } from './contract.ts'
 import { StageRun, type StageState } from './stage.ts'
-import type { BuildParts, BuildRun, BuildServices, StageParts } from './parts.ts'
+import type { BuildParts, BuildRun, BuildServices, StageParts, TreeReader } from './parts.ts'
 
 const SCRATCH: StageState = { imageId: '', config: { WorkingDir: '/' } }
 
@@ -53,7 +53,8 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   const tags = request.tags.map((tag) => parseTag(tag))
   const openUrl: BuildParts['openUrl'] = (...download) => services.library.openUrl(...download)
   using held = await services.engine.holdRemapping(request.confinement?.userNamespace)
-  const parts = { ...services, ...run, openUrl, remapping: held.remapping }
+  const sandboxMapping = services.engine.sandboxMapping()
+  const parts = { ...services, ...run, openUrl, remapping: held.remapping, sandboxMapping }
   using opened = new DisposableStack()
   const contexts = opened.adopt(new ContextFolders(parts, join(scratch, 'context')), (each) => each.close())
   const dockerfile = readDockerfile(await contexts.open(), request.dockerfile)
@@ -222,7 +223,7 @@ class Build {
       ...running,
       escape: this.#dockerfile.escape,
       arguments: this.#plan.arguments,
-      treeOf: (from, forContainer = false) => this.#treeOf(originOf(from), running, forContainer),
+      treeOf: (from, reader = 'essaimd') => this.#treeOf(originOf(from), running, reader),
       isImage: (from) => this.#filesNameOf(originOf(from)) === undefined,
       configs: this.#configs,
     }
@@ -316,20 +317,18 @@ class Build {
   }
 
   /** Returns the folder from which an instruction reads: the context, another stage or an image. */
-  async #treeOf(origin: FileOrigin, running: Running, forContainer: boolean): Promise<string> {
+  async #treeOf(origin: FileOrigin, running: Running, reader: TreeReader): Promise<string> {
     const context = this.#filesNameOf(origin)
     if (context !== undefined) {
       const folder = await this.#folderOf(context)
-      if (forContainer) this.#contexts.expose(folder)
+      if (reader === 'container') this.#contexts.expose(folder)
       return folder
     }
     const { imageId } = await this.#source(origin, running)
-    const { images, remapping } = this.#parts
-    const remapped = forContainer && remapping !== undefined
-    const key = remapped ? `${imageId} for containers` : imageId
-    const tree =
-      this.#trees.get(key) ??
-      (remapped ? images.openForContainer(imageId, remapping) : images.openImage(imageId, false))
+    const { images, remapping, sandboxMapping } = this.#parts
+    const mapping = { essaimd: undefined, container: remapping, sandbox: sandboxMapping }[reader]
+    const key = mapping === undefined ? imageId : `${imageId} for ${reader}`
+    const tree = this.#trees.get(key) ?? images.openImage(imageId, false, mapping)
     this.#trees.set(key, tree)
     return (await tree).folder
   }

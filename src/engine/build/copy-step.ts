@@ -1,21 +1,26 @@
 /** Plans one COPY or ADD: finds its sources, and describes all that decides its result. */
-import { join } from 'node:path'
-import type { Readable } from 'node:stream'
+import { join, relative } from 'node:path'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { parseMode, type CopyAction } from '../../shared/dockerfile/index.ts'
+import type { ImageTree } from '../../runtime/image/index.ts'
+import type { LayerSource } from '../../runtime/image/new-layer.ts'
+import type { FolderMapping } from '../../runtime/userns/index.ts'
 import { copyAsLayer } from './copy-as-layer.ts'
 import { copyInto, isArchive, unpackInto, type CopyInstructionOptions } from './copy.ts'
 import { digestOfSources } from './files.ts'
 import { gatherSources, type Gathered, type GatherParts } from './gather.ts'
 import { resolveOwner } from './owner.ts'
 
+/** Opens the current image's files for a change. Each call returns another tree, which stays until the step ends. */
+export type OpenTree = (mapping?: FolderMapping) => Promise<ImageTree>
+
 export interface CopyStep {
   /** Text in the image's history. */
   readonly comment: string
   /** See `BuildStep.inputs`. */
   readonly inputs: unknown
-  /** Copies the files into the image's tree, or returns the archive of the new layer. */
-  apply(tree: string): Promise<Readable | undefined>
+  /** Copies the files, and returns the new layer. */
+  apply(openTree: OpenTree): Promise<LayerSource>
 }
 
 /** @throws invalid-argument `bad-mode`; the errors of `gatherSources` */
@@ -46,14 +51,34 @@ export async function planCopy(action: CopyAction, workingDir: string, parts: Ga
   return {
     comment: [action.is, ...flags, digest, 'in', destination, ''].join(' '),
     inputs: [action.is, flags, keepsOwners, gathered.map(({ source, unpacks }) => [unpacks, source.isWhole])],
-    async apply(tree) {
-      const owner = await resolveOwner(tree, chown, reporter)
+    async apply(openTree) {
+      const plain = await openTree()
+      const owner = await resolveOwner(plain.folder, chown, reporter)
       const options = { instruction: action.is, owner, keepsOwners, chmod, scratch: parts.scratch, signal }
-      const archive = copyAsLayer(tree, gathered, target, options)
-      if (archive === undefined) await copyEach(tree, gathered, target, options)
-      return archive
+      const archive = copyAsLayer(plain.folder, gathered, target, options)
+      if (archive !== undefined) return archive
+      // Older kernels cannot map a mounted overlay. So the helper gets mounts of its own, on mapped layers.
+      const mapping = parts.sandboxMapping
+      const tree = await openTree(mapping)
+      const sources = await toSandboxSources(gathered, action.from, parts)
+      await copyEach(tree.folder, sources, target, { ...options, mapping })
+      return tree.changes()
     },
   }
+}
+
+async function toSandboxSources(
+  gathered: readonly Gathered[],
+  from: string,
+  { treeOf }: GatherParts,
+): Promise<readonly Gathered[]> {
+  if (!gathered.some(({ isInTree }) => isInTree)) return gathered
+  const plain = await treeOf(from)
+  const mapped = await treeOf(from, 'sandbox')
+  return gathered.map((each) => {
+    if (!each.isInTree) return each
+    return { ...each, source: { ...each.source, folder: join(mapped, relative(plain, each.source.folder)) } }
+  })
 }
 
 /** Returns the absolute destination. It ends with a slash if it must be a folder. */

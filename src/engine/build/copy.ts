@@ -3,9 +3,10 @@ import { createReadStream } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasCode, systemErrorCode } from '../../shared/base/errors.ts'
-import { runCopyJob, toCopyError, type CopiedFiles } from '../../runtime/copy-jobs/index.ts'
+import { runCopyJob, toCopyError, type CopiedFiles, type CopyJobOptions } from '../../runtime/copy-jobs/index.ts'
 import { decompress, extract, TarParser } from '../../runtime/layers/index.ts'
 import type { Owner } from '../../runtime/tree/index.ts'
+import type { FolderMapping } from '../../runtime/userns/index.ts'
 
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
@@ -16,6 +17,8 @@ export interface CopyInstructionOptions {
   readonly keepsOwners: boolean
   /** That of `--chmod`; '' keeps the mode of each file. */
   readonly chmod: string
+  /** Gives sources the shifted owners that the image's tree has. Undefined if it has those of the disk. */
+  readonly mapping?: FolderMapping | undefined
   /** A folder that is removed after the build. */
   readonly scratch: string
   readonly signal: AbortSignal
@@ -43,7 +46,8 @@ export async function copyInto(
   options: CopyInstructionOptions,
 ): Promise<void> {
   const { instruction, owner, keepsOwners, chmod } = options
-  const folders = { source: source.folder, target: tree }
+  using mapped = options.mapping?.mapFolders()
+  const folders = { source: mapped?.place(source.folder) ?? source.folder, target: tree }
   const request = { ...folders, files: source, destination, instruction, owner, keepsOwners, chmod }
   await runCopyJob('copyIntoImage', request, toJobOptions(options))
 }
@@ -96,7 +100,9 @@ async function unpackWithTar(
   })
 }
 
-const toJobOptions = ({ scratch, signal }: CopyInstructionOptions) => ({ subject: scratch, signal })
+function toJobOptions({ scratch, mapping, signal }: CopyInstructionOptions): CopyJobOptions {
+  return { subject: scratch, owners: { kind: mapping ? 'shifted' : 'needs-root' }, signal }
+}
 
 /** Returns whether ADD unpacks a file: whether it is a tar archive, compressed or not. */
 export async function isArchive(path: string): Promise<boolean> {

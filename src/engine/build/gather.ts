@@ -17,6 +17,8 @@ export interface Gathered {
   readonly source: CopySource
   /** Whether the source is unpacked, if it is an archive. */
   readonly unpacks: boolean
+  /** Whether it was found in the tree that `--from` names. Otherwise it has a folder of its own. */
+  readonly isInTree?: true
 }
 
 export interface GatherParts extends StageParts {
@@ -46,7 +48,7 @@ export async function gatherSources(
     if (action.checksum !== '') await parts.reporter.warn(`--checksum does not apply to ${word}, which is no URL`)
     search ??= opened.use(new Search(await parts.treeOf(action.from), options))
     for (const source of await search.find(word))
-      gathered.push({ source, unpacks: action.unpack ?? action.is === 'ADD' })
+      gathered.push({ source, unpacks: action.unpack ?? action.is === 'ADD', isInTree: true })
   }
   for (const document of action.documents)
     gathered.push({ source: await writeDocument(document, parts, options), unpacks: false })

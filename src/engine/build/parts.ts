@@ -5,7 +5,7 @@ import type { ContainerEngine } from '../contract.ts'
 import type { BuildImages } from '../../runtime/image/build-steps.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
-import type { Remapping } from '../../runtime/userns/index.ts'
+import type { FolderMapping, Remapping } from '../../runtime/userns/index.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { BuildReporter } from './reporter.ts'
 import type { BuildRequest } from './contract.ts'
@@ -27,14 +27,19 @@ export interface BuildParts extends BuildServices {
   readonly openUrl: ImageService['openUrl']
   /** Undefined if the commands run with the host's ids. */
   readonly remapping: Remapping | undefined
+  /** For the helper that does COPY and ADD. Undefined if this node cannot map layers. */
+  readonly sandboxMapping: FolderMapping | undefined
 }
+
+/** Each of them sees an image's files with other ids. */
+export type TreeReader = 'essaimd' | 'container' | 'sandbox'
 
 /** What a stage needs from its build. */
 export interface StageParts extends BuildParts {
   readonly escape: Escape
   readonly arguments: BuildArguments
   /** Returns the tree of what `--from` names. '' means the main context. The tree stays until the build ends. */
-  readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
+  readonly treeOf: (from: string, reader?: TreeReader) => Promise<string>
   /** Returns whether that tree is of an image. Only its files have owners and extended attributes. */
   readonly isImage: (from: string) => boolean
   /** A folder that is removed after the build. */

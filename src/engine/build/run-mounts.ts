@@ -126,7 +126,7 @@ async function prepare(
     releases.push(release)
     return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
   }
-  const source = resolveWithin(await treeOf(requested.from, true), requested.source)
+  const source = resolveWithin(await treeOf(requested.from, 'container'), requested.source)
   if (source === undefined)
     throw invalidArgument('no-such-source', `RUN failed: the source ${requested.source} of a mount does not exist`)
   if (requested.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }

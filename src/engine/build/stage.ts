@@ -1,6 +1,6 @@
 /** Executes the instructions of one stage. Each changes the current image. */
 import { closeSync } from 'node:fs'
-import type { Readable } from 'node:stream'
+import { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { ImageConfig, OciPlatform } from '../../shared/api-types/images.ts'
 import {
@@ -19,10 +19,10 @@ import {
 } from '../../shared/dockerfile/index.ts'
 import { signalNumber } from '../../runtime/container/index.ts'
 import type { BuildStep } from '../../runtime/image/index.ts'
-import type { ChangedFolder } from '../../runtime/layers/contract.ts'
+import type { LayerSource } from '../../runtime/image/new-layer.ts'
 import type { LoopbackAccess } from '../../runtime/registry/index.ts'
 import type { BuildRequest } from './contract.ts'
-import { planCopy } from './copy-step.ts'
+import { planCopy, type OpenTree } from './copy-step.ts'
 import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { resolveOwner } from './owner.ts'
 import type { StageParts } from './parts.ts'
@@ -172,10 +172,11 @@ export class StageRun {
     const step = this.#step(instruction.is === 'WORKDIR' ? comment : ` ${comment}`, config)
     if (await this.#isCached(step)) return
     if (instruction.is === 'WORKDIR') {
-      await this.#withTree(step, async (tree) => {
-        const owner = await resolveOwner(tree, config.User ?? '', this.#context.reporter)
-        closeSync(openDestination(tree, config.WorkingDir ?? '/', { instruction: 'WORKDIR', owner }))
-        return undefined
+      await this.#addLayer(step, async (openTree) => {
+        const tree = await openTree()
+        const owner = await resolveOwner(tree.folder, config.User ?? '', this.#context.reporter)
+        closeSync(openDestination(tree.folder, config.WorkingDir ?? '/', { instruction: 'WORKDIR', owner }))
+        return tree.changes()
       })
     } else await this.#addImage(step)
   }
@@ -191,28 +192,22 @@ export class StageRun {
     }
   }
 
-  async #addImage(step: BuildStep, layer?: Readable | ChangedFolder): Promise<void> {
+  async #addImage(step: BuildStep, layer?: LayerSource): Promise<void> {
     const { images, configs, signal } = this.#context
     this.#setImage(await images.addStep(step, layer, signal), step)
     configs.spend(images.configBytes(this.#imageId))
   }
 
-  /**
-   * Changes the image's files, and makes the next image from the result.
-   * @param change may return the archive of the new layer instead
-   */
-  async #withTree(step: BuildStep, change: (tree: string) => Promise<Readable | undefined>): Promise<void> {
+  /** Makes the next image, with the layer that `change` returns. */
+  async #addLayer(step: BuildStep, change: (openTree: OpenTree) => Promise<LayerSource>): Promise<void> {
     const { images, signal } = this.#context
-    const tree = await images.openImage(this.#imageId, true)
-    let archive: Readable | undefined
-    try {
-      archive = await change(tree.folder)
-      signal.throwIfAborted()
-      await this.#addImage(step, archive ?? tree.changes())
-    } finally {
-      archive?.destroy()
-      tree.close()
-    }
+    using opened = new DisposableStack()
+    const layer = await change(async (mapping) =>
+      opened.adopt(await images.openImage(this.#imageId, true, mapping), (tree) => tree.close()),
+    )
+    if (layer instanceof Readable) opened.defer(() => layer.destroy())
+    signal.throwIfAborted()
+    await this.#addImage(step, layer)
   }
 
   async #copy(action: CopyAction): Promise<void> {
@@ -225,7 +220,7 @@ export class StageRun {
       loopback: loopbackAccessOf(this.#context.request),
     })
     const step = { ...this.#step(comment), inputs }
-    if (!(await this.#isCached(step))) await this.#withTree(step, apply)
+    if (!(await this.#isCached(step))) await this.#addLayer(step, apply)
   }
 
   async #run(instruction: RunInstruction): Promise<void> {

@@ -1,13 +1,13 @@
 /** Prepares the jobs of `docker cp` for a container, and reports them as events. */
 import type { Readable } from 'node:stream'
 import { permissionDenied } from '../../shared/base/errors.ts'
-import { runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
+import { adaptOwners, runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
 import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { IdRanges } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { chooseHelperIds, hostIdsOf } from '../user-namespaces.ts'
+import { chooseOwners, hostIdsOf } from '../user-namespaces.ts'
 import { holdView, type HeldView } from './files-view.ts'
 import { accountsOf } from './running-root.ts'
 
@@ -35,10 +35,10 @@ function createJob(
   { view, mayHang, linkRules }: HeldView,
 ) {
   const hostIds = hostIdsOf(context, container)
-  const helperIds = chooseHelperIds(container, hostIds)
-  const ids = helperIds ? seenFromInside(helperIds) : hostIds
+  const owners = adaptOwners(chooseOwners(container, hostIds), mayHang)
+  const ids = owners.kind === 'stack' ? seenFromInside(owners.ids) : hostIds
   return {
-    request: { view, containerId: container.id, path, reference, ids, helperIds, linkRules },
+    request: { view, containerId: container.id, path, reference, ids, owners, linkRules },
     options: { mayHang, clock: context.options.clock, signal },
   }
 }

@@ -7,7 +7,7 @@ import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { chooseHelperIds, openMapping, type ContainerMapping } from '../user-namespaces.ts'
+import { chooseOwners, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { findHostSource } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
@@ -39,7 +39,7 @@ export function holdView(context: EngineContext, container: Container, path: str
     const writable = mount ? mount.rw : !container.facts.hostConfig.ReadonlyRootfs
     using acquired = new DisposableStack()
     const found = container.running
-      ? runningView(acquired.use(new RunningRoot(container)), clean)
+      ? runningView(container, clean, acquired)
       : await stoppedView(context, container, { mount, path: clean }, acquired)
     const held = acquired.move()
     return { ...found, writable, linkRules: linkRulesOf(container, found.view), [Symbol.dispose]: () => held.dispose() }
@@ -59,8 +59,10 @@ function linkRulesOf({ mounts, facts: { hostConfig } }: Container, view: FilesVi
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
 
-function runningView(root: RunningRoot, path: string): Found {
-  return { view: { root: root.path, isOfProcess: true, base: '/', path }, mayHang: root.mayHang() }
+function runningView(container: Container, path: string, acquired: DisposableStack): Found {
+  using running = new RunningRoot(container)
+  const root = sharedPathOf(acquired.adopt(running.openInert(), closeSync))
+  return { view: { root, isOfProcess: true, base: '/', path }, mayHang: running.mayHang() }
 }
 
 /** Mounts what is needed. It stays mounted until the last view of the container is released. */
@@ -134,7 +136,7 @@ async function mountSource(
       rootfs: await mountRootfs(context, container),
       destination,
       place,
-      helperIds: chooseHelperIds(container, mapping.remapping),
+      owners: chooseOwners(container, mapping.remapping),
       isReadOnly: !mount.rw,
     })
   return volume

@@ -1,10 +1,11 @@
 /** Opens the root file system of a running container, with all that is mounted in it. */
-import { closeSync, openSync, readlinkSync } from 'node:fs'
+import { closeSync, constants, openSync, readlinkSync } from 'node:fs'
 import { conflict } from '../../shared/base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
 import { hasRemoteMount, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { AccountFiles } from '../../runtime/spec/index.ts'
 import { OPEN_FOLDER, readAccountsOnMount, sharedPathOf } from '../../runtime/tree/index.ts'
+import { maybeCloneMount } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 
@@ -19,21 +20,9 @@ export class RunningRoot implements Disposable {
 
   /** @throws conflict `container-not-running` */
   constructor(container: Container) {
-    const { process } = container.progress
-    const ended = (cause?: unknown): Error =>
-      conflict('container-not-running', `container ${container.id} is not running`, { cause })
-    if (process === undefined) throw ended()
     this.#container = container
-    this.#pid = process.pid
-    try {
-      this.fd = openSync(`/proc/${process.pid}/root`, OPEN_FOLDER)
-    } catch (cause) {
-      throw ended(cause)
-    }
-    // The pid may belong to another process now.
-    if (isAlive(process)) return
-    closeSync(this.fd)
-    throw ended()
+    this.#pid = container.progress.process?.pid ?? 0
+    this.fd = this.#open('root', OPEN_FOLDER)
   }
 
   get path(): string {
@@ -53,6 +42,41 @@ export class RunningRoot implements Disposable {
       hasRemoteMount(this.#pid) ||
       this.#container.mounts.some(({ source }) => source.startsWith('/') && mayHang(source))
     )
+  }
+
+  /**
+   * Opens a copy of the container's mounts in which no device can be opened. The container's own filter of devices does not
+   * apply to other processes. Before Linux 5.12, opens the root itself.
+   *
+   * @returns a descriptor that the caller closes
+   * @throws conflict `container-not-running`
+   */
+  openInert(): number {
+    using opened = new DisposableStack()
+    const mountNamespaceFd = opened.adopt(this.#open('ns/mnt', constants.O_RDONLY), closeSync)
+    const options = { mountNamespaceFd, isRecursive: true, isInert: true }
+    return maybeCloneMount('/', options) ?? openSync(this.path, OPEN_FOLDER)
+  }
+
+  /** Opens an entry of the first process in /proc. */
+  #open(entry: string, flags: number): number {
+    const {
+      id,
+      progress: { process },
+    } = this.#container
+    const ended = (cause?: unknown): Error =>
+      conflict('container-not-running', `container ${id} is not running`, { cause })
+    if (process === undefined) throw ended()
+    let fd: number
+    try {
+      fd = openSync(`/proc/${process.pid}/${entry}`, flags)
+    } catch (cause) {
+      throw ended(cause)
+    }
+    // The pid may belong to another process now.
+    if (isAlive(process)) return fd
+    closeSync(fd)
+    throw ended()
   }
 
   [Symbol.dispose](): void {

@@ -17,7 +17,7 @@ import type { MemoryFile } from '../contract.ts'
 import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
-import { chooseHelperIds, leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
+import { chooseOwners, leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
 import { noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
@@ -209,7 +209,7 @@ async function sourceOf(
       copies,
       isReadOnly: !mount.rw,
       place,
-      helperIds: chooseHelperIds(container, mapping.remapping),
+      owners: chooseOwners(container, mapping.remapping),
     })
   if (subpath !== undefined) return await partOf(place(path), subpath)
   return { source: place(path), isFolder: true, unmapped: path }

@@ -2,6 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin, type Timer } from '../../shared/base/clock.ts'
+import type { FolderMapping } from '../../runtime/userns/index.ts'
 import { DEFAULT_CGROUP_PARENT } from '../components.ts'
 import type { EngineContext } from '../context.ts'
 import type { EngineProcess } from '../contract.ts'
@@ -10,7 +11,7 @@ import { EndWatch } from '../lifecycle/end-watch.ts'
 import { MemoryReserve } from '../lifecycle/memory-reserve.ts'
 import { recover } from '../lifecycle/recovery.ts'
 import type { EngineParts } from '../parts.ts'
-import { grantNamespace } from '../user-namespaces.ts'
+import { grantNamespace, probeSandbox } from '../user-namespaces.ts'
 
 /**
  * Interval for checking log sizes and processes. conmon does not report the size of logs, and cannot report the end of
@@ -23,6 +24,7 @@ const SETTLE_TIMEOUT_MS = 3_000
 export function createEngineProcess(parts: EngineParts): EngineProcess {
   const { context, health, forwarding, ending } = parts
   let isStarted = false
+  let sandboxMapping: FolderMapping | undefined
   let checks: Timer | undefined
   return {
     host(stateRoot) {
@@ -37,11 +39,13 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
 
     userNamespaceProblem: () => context.userNamespaces.problem,
     holdRemapping: (stack) => context.userNamespaces.hold(grantNamespace(context, stack, [])),
+    sandboxMapping: () => sandboxMapping,
 
     async start() {
       if (isStarted) return
       isStarted = true
       await prepareMachine(context)
+      sandboxMapping = await probeSandbox(context)
       const reserve = new MemoryReserve(context)
       void reserve.apply()
       await recover(parts)

@@ -1,5 +1,6 @@
 /** Describes a sandbox. */
 import { OWN_USERS } from '../../shared/base/own-users.ts'
+import type { Owner } from '../tree/index.ts'
 
 /** The host's user 0 with only these capabilities. It is for files that no user namespace can handle without loss. */
 export interface FileRights {
@@ -7,17 +8,23 @@ export interface FileRights {
   readonly capabilities: readonly string[]
 }
 
-/** Root in a user namespace. It owns only the files of mounts with that namespace's ids, and cannot create devices. */
-export interface MappedRoot {
-  readonly kind: 'mapped-root'
+/**
+ * Rights on the files whose owners exist in a user namespace. The program has no capability on the host, so it cannot
+ * create devices.
+ */
+export interface NamespaceRights {
+  readonly kind: 'namespace'
   readonly namespaceFd: number
-  /** Such a mount, and its path in the sandbox. See `ownFolder`. */
+  /** The program's ids in the namespace, and on the host. */
+  readonly user: Owner
+  readonly onHost: Owner
+  /** A mount with such owners, and its path in the sandbox. See `ownFolder`. */
   readonly folder?: { readonly fd: number; readonly target: string }
 }
 
 export type Rights =
   /** A user without capabilities. Its sandbox has /proc and a minimal /dev. */
-  { readonly kind: 'user'; readonly id: number } | MappedRoot | FileRights
+  { readonly kind: 'user'; readonly id: number } | NamespaceRights | FileRights
 
 export const asUser = (name: keyof typeof OWN_USERS): Rights => ({ kind: 'user', id: OWN_USERS[name] })
 

@@ -10,7 +10,8 @@
  */
 export { asUser, READ_FILES, withSysAdmin, WRITE_FILES } from './contract.ts'
 export type { FileRights, Rights, SandboxSpec, SandboxMount } from './contract.ts'
-export { asRootOf, openAlone, ownFolder } from './folders.ts'
+export { openAlone, ownFolder } from './folders.ts'
 export { prepareSandbox } from './launcher.ts'
 export { canAnyUserRunNode, NODE_MOUNTS } from './host-files.ts'
+export { chooseRights, openSandboxNamespaces, type FileOwners } from './rights.ts'
 export { runConfined, runConfinedToEnd, type ConfinedProgram, type ConfinedRequest } from './run.ts'

@@ -5,6 +5,7 @@ import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
 import { readHardLimit } from '../../shared/base/own-limits.ts'
+import type { Owner } from '../tree/index.ts'
 import { WRITE_FILES, type SandboxSpec, type SandboxMount } from './contract.ts'
 import { listNetworkMounts, listSystemOptions, SYSTEM_PATH } from './host-files.ts'
 import { createFilter } from './seccomp.ts'
@@ -113,7 +114,7 @@ function bwrapWithoutProfile(): readonly string[] {
 function planFilter({ rights }: SandboxSpec, descriptors: Descriptors): readonly string[] {
   const { arch } = process
   if ((arch !== 'x64' && arch !== 'arm64') || !existsSync(SECCOMP_SETTINGS)) return []
-  return ['--seccomp', descriptors.addContent(createFilter(arch, rights.kind === 'mapped-root'))]
+  return ['--seccomp', descriptors.addContent(createFilter(arch, rights.kind === 'namespace'))]
 }
 
 interface RightsPlan {
@@ -130,15 +131,15 @@ function planRights({ rights, proc }: SandboxSpec, descriptors: Descriptors): Ri
     case 'user':
       return {
         options: [...keepOnly(['setuid', 'setgid', 'setpcap', 'dac_override']), ...PROC, '--dev', '/dev'],
-        prefix: ['setpriv', `--reuid=${rights.id}`, `--regid=${rights.id}`, '--clear-groups', ...limitTo([])],
+        prefix: becomeUser({ uid: rights.id, gid: rights.id }, []),
       }
-    case 'mapped-root': {
+    case 'namespace': {
       const { folder } = rights
       const link = folder ? ['--symlink', `/proc/self/fd/${descriptors.add(folder.fd)}`, folder.target] : []
       const namespace = `/proc/self/fd/${descriptors.add(rights.namespaceFd)}`
       return {
         options: [...keepOnly(['setgid']), ...PROC, ...link],
-        prefix: ['nsenter', `--user=${namespace}`, '--', 'setpriv', ...limitTo(WRITE_FILES.capabilities)],
+        prefix: ['nsenter', `--user=${namespace}`, '--', ...becomeUser(rights.user, WRITE_FILES.capabilities)],
       }
     }
     case 'files':
@@ -155,9 +156,11 @@ function keepOnly(capabilities: readonly string[]): readonly string[] {
   return ['--cap-drop', 'ALL', ...capabilities.flatMap((name) => ['--cap-add', `CAP_${name.toUpperCase()}`])]
 }
 
-/** Returns the last options of setpriv. */
-function limitTo(capabilities: readonly string[]): readonly string[] {
-  return [`--bounding-set=${['-all', ...capabilities].join(',+')}`, '--inh-caps=-all', '--']
+/** Returns a command that changes the user, and keeps only these capabilities. */
+function becomeUser({ uid, gid }: Owner, capabilities: readonly string[]): readonly string[] {
+  const kept = ['-all', ...capabilities].join(',+')
+  const sets = ['--bounding-set', '--inh-caps', '--ambient-caps'].map((set) => `${set}=${kept}`)
+  return ['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', ...sets, '--']
 }
 
 /** bubblewrap mounts everything with `nodev` and `nosuid`. */

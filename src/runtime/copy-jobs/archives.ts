@@ -19,6 +19,7 @@ import { entryTar } from '../layers/archive.ts'
 import { extractInto } from '../layers/extract-into.ts'
 import { OPEN_FOLDER, OPEN_PATH, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
+import type { JobParts } from './contract.ts'
 import { GuardedLinks, type LinkRules } from './guarded-links.ts'
 
 const O_NOFOLLOW = constants.O_NOFOLLOW
@@ -194,17 +195,21 @@ export interface PutRequest extends CopyRequest {
   readonly owner: Owner | undefined
 }
 
-export async function putArchive(request: PutRequest & { readonly target: string }, upload: Readable): Promise<void> {
+export async function putArchive(
+  request: PutRequest & { readonly target: string },
+  { upload, makeNode }: JobParts,
+): Promise<void> {
   const { path, reference, ids, owner, noOverwriteDirNonDir } = request
   using opened = open(request.target, request)
   try {
     closeSync(openTarget(opened, path, reference))
     await extractInto(upload, (folder) => opened.links.open(folder, OPEN_FOLDER), toBytes(opened.path), {
       noOverwriteDirNonDir,
+      makeNode,
       owner: (source) => (ids ? ownerOnHost(fitOwner(owner ?? source, ids), ids) : (owner ?? source)),
     })
   } catch (error) {
-    // The host's root cannot create files in a file system that belongs to a user namespace.
+    // That happens in a folder whose owner has no id there, and to the host's root in a tmpfs of the namespace.
     if (ids && systemErrorCode(error) === 'EOVERFLOW')
       throw invalidArgument(
         'id-not-mapped',
@@ -212,15 +217,6 @@ export async function putArchive(request: PutRequest & { readonly target: string
         {
           cause: error,
           hint: 'copy to another folder, or send the file with "docker exec -i"',
-        },
-      )
-    if (ids && systemErrorCode(error) === 'EPERM' && (error as NodeJS.ErrnoException).syscall === 'mknod')
-      throw invalidArgument(
-        'device-refused',
-        `cannot copy a device file to ${path}: the container has a user namespace`,
-        {
-          cause: error,
-          hint: 'leave the device out, or let an admin set "userns_mode: host"',
         },
       )
     throw systemErrorCode(error) === 'ENOSPC'

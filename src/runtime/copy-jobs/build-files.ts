@@ -1,7 +1,6 @@
 /** Implements COPY and ADD. The image may contain links to any path: none is followed out of its tree. */
 import { closeSync, fstatSync, openSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
-import type { Readable } from 'node:stream'
 import { invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
 import { parseMode } from '../../shared/dockerfile/mode.ts'
 import { extractInto } from '../layers/extract-into.ts'
@@ -19,6 +18,7 @@ import {
   type CopyOptions,
   type Owner,
 } from '../tree/index.ts'
+import type { JobParts } from './contract.ts'
 
 interface Instruction {
   /** Its name, for error messages. */
@@ -51,19 +51,19 @@ interface ImageCopy extends ImageChange {
 }
 
 /** @throws invalid-argument `copy-failed`; resource-exhausted `no-space` */
-export async function copyIntoImage(request: ImageCopy): Promise<void> {
+export async function copyIntoImage(request: ImageCopy, { makeNode }: JobParts): Promise<void> {
   const { source, target, destination, files } = request
   const path = withRoot(target, (root) => resolveInRoot(root, destination))
   const isFolder = withRoot(target, (root) => statInRoot(root, path)?.isDirectory() === true)
   const isInto = files.isFolder || destination.endsWith('/') || isFolder
-  const attributes = toAttributes(request)
+  const options = { ...toAttributes(request), makeNode }
   using opened = new DisposableStack()
   const from = opened.adopt(openSync(source, OPEN_FOLDER), closeSync)
   const to = opened.adopt(openDestination(target, isInto ? path : dirname(path), request), closeSync)
   try {
-    if (files.isFolder) await copyTree(from, to, { ...attributes, ...(files.names && { only: files.names }) })
-    else await copyEntry(from, files.names?.[0] ?? '', to, isInto ? files.name : basename(path), attributes)
-    if (files.isWhole && !isFolder && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), attributes)
+    if (files.isFolder) await copyTree(from, to, { ...options, ...(files.names && { only: files.names }) })
+    else await copyEntry(from, files.names?.[0] ?? '', to, isInto ? files.name : basename(path), options)
+    if (files.isWhole && !isFolder && !destination.endsWith('/')) copyAttributes(from, to, fstatSync(from), options)
   } catch (cause) {
     throw toCopyError(request, cause)
   }
@@ -75,12 +75,16 @@ function toAttributes({ owner = { uid: 0, gid: 0 }, keepsOwners, chmod }: ImageC
 }
 
 /** Unpacks an archive with its own owners and modes. @throws invalid-argument `copy-failed`; see `extractInto` */
-export async function unpackIntoImage(request: ImageChange, archive: Readable): Promise<void> {
+export async function unpackIntoImage(request: ImageChange, { upload, makeNode }: JobParts): Promise<void> {
   const { target, destination } = request
   closeSync(openDestination(target, destination, request))
   const openPath = (path: string): number =>
     withRoot(target, (root) => openInRoot(root, Buffer.from(path, 'latin1'), OPEN_FOLDER))
-  await extractInto(archive, openPath, toBytes(destination), { owner: (owner) => owner, noOverwriteDirNonDir: false })
+  await extractInto(upload, openPath, toBytes(destination), {
+    owner: (owner) => owner,
+    noOverwriteDirNonDir: false,
+    makeNode,
+  })
 }
 
 /**

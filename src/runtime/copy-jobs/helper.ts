@@ -1,20 +1,21 @@
 /** Starts the helper process (process.ts) in its sandbox, and exchanges messages with it. */
 import { closeSync } from 'node:fs'
 import { join } from 'node:path'
-import { sendDescriptors } from '../../shared/base/descriptor-messages.ts'
+import { receiveDescriptors, sendDescriptors } from '../../shared/base/descriptor-messages.ts'
 import { internalError } from '../../shared/base/errors.ts'
 import {
-  asRootOf,
+  chooseRights,
   NODE_MOUNTS,
   runConfined,
-  WRITE_FILES,
   type ConfinedProgram,
+  type FileOwners,
   type Rights,
 } from '../confined/index.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
-import type { IdRanges } from '../userns/subordinate-ids.ts'
+import type { Owner } from '../tree/index.ts'
+import { createDevice, type WantedDevice } from './devices.ts'
 import { readMessages } from './messages.ts'
-import type { Report } from './reports.ts'
+import { toReport, type Report } from './reports.ts'
 import type { CopyOrder } from './table.ts'
 
 const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'copy-job.js')
@@ -34,14 +35,12 @@ export class Helper {
   readonly #program: ConfinedProgram
   readonly #reports: AsyncIterator<unknown>
   readonly #socket: number
+  readonly #owner: Owner
 
-  /**
-   * @param ids see `CopyJobOptions.helperIds`
-   * @throws failed-precondition `program-missing`; the system's error
-   */
-  static async start(ids: IdRanges | undefined): Promise<Helper> {
-    using mapped = ids && (await asRootOf(ids))
-    return new Helper(mapped ?? WRITE_FILES)
+  /** @throws failed-precondition `program-missing`; the system's error */
+  static async start(owners: FileOwners): Promise<Helper> {
+    using rights = await chooseRights(owners)
+    return new Helper(rights)
   }
 
   private constructor(rights: Rights) {
@@ -65,6 +64,7 @@ export class Helper {
       closeSync(reader)
     }
     this.#socket = writer
+    this.#owner = rights.kind === 'namespace' ? rights.onHost : { uid: 0, gid: 0 }
     this.#reports = readMessages(this.#program.stdout, MAX_REPORT_LENGTH)
   }
 
@@ -75,7 +75,29 @@ export class Helper {
   /** @throws the system's error */
   send(order: CopyOrder, fds: readonly number[]): void {
     sendDescriptors(this.#socket, fds)
-    this.#program.stdin.write(`${JSON.stringify(order)}\n`)
+    this.#write(order)
+  }
+
+  /**
+   * Creates a device in the folder whose descriptor the helper has sent, and tells it the result.
+   *
+   * @throws internal `file-job-lost`
+   */
+  answerDevice(request: WantedDevice): void {
+    if (this.#program.stdin.writableLength > MAX_REPORT_LENGTH)
+      throw internalError('file-job-lost', 'the process that copies the files does not read its answers')
+    try {
+      using opened = new DisposableStack()
+      const [folder = -1] = receiveDescriptors(this.#socket, 1).map((fd) => opened.adopt(fd, closeSync))
+      createDevice(folder, request, this.#owner)
+      this.#write(null)
+    } catch (error) {
+      this.#write(toReport(error))
+    }
+  }
+
+  #write(message: object | null): void {
+    this.#program.stdin.write(`${JSON.stringify(message)}\n`)
   }
 
   /** @throws internal `program-failed`, `file-job-lost`; the reason of `stop` */

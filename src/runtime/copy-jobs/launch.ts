@@ -3,12 +3,11 @@ import { addAbortListener } from 'node:events'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
-import pLimit from 'p-limit'
+import pLimit, { type LimitFunction } from 'p-limit'
 import { drained } from '../../shared/base/streams.ts'
-import { openAlone } from '../confined/index.ts'
+import { openAlone, type FileOwners } from '../confined/index.ts'
 import { decompress } from '../layers/compression.ts'
 import { openSocketPair } from '../layers/linux/syscalls.ts'
-import type { IdRanges } from '../userns/subordinate-ids.ts'
 import { Helper } from './helper.ts'
 import { toError, type Report } from './reports.ts'
 import type { CopyJobName, CopyJobRequest, CopyJobResult, FolderField } from './table.ts'
@@ -28,16 +27,17 @@ const SLOTS = {
   unpackIntoImage: buildSlots,
   copyFolder: pLimit(8),
 }
+/** The slow uploads of one stack's deployers must leave slots to others. */
+const MAX_JOBS_PER_STACK = 8
+/** By the first id of the stack's range. A node has 768 ranges. */
+const stackSlots = new Map<number, LimitFunction>()
 const QUEUED_BYTES = 2 << 20
 
 export interface CopyJobOptions {
   /** Names the container or the build. Only jobs of the same subject share a helper. */
   readonly subject?: string
-  /**
-   * Makes the helper root of these ids, which the job's folders must have. Without them it keeps the host's user 0,
-   * because the kernel cannot map the owners of a mounted overlay afterwards.
-   */
-  readonly helperIds?: IdRanges | undefined
+  /** Of the job's folders. They decide the helper's rights. */
+  readonly owners: FileOwners
   /** An archive, compressed or not. */
   readonly upload?: Readable | undefined
   readonly signal?: AbortSignal | undefined
@@ -53,13 +53,21 @@ type Request = Readonly<Partial<Record<FolderField, string>>>
 export function runCopyJob<Name extends CopyJobName>(
   name: Name,
   request: CopyJobRequest<Name>,
-  options: CopyJobOptions = {},
+  options: CopyJobOptions,
 ): Promise<CopyJobResult<Name>> {
   // The upload may fail before the job reads it. `decompress` then finds the error in the stream.
   options.upload?.on('error', () => undefined)
   const job = new CopyJob(options)
-  void SLOTS[name](() => job.run(name, request))
+  const run = (): Promise<void> => SLOTS[name](() => job.run(name, request))
+  const { owners } = options
+  void (SLOTS[name] === clientSlots && owners.kind === 'stack' ? slotsOfStack(owners.ids.uids.first)(run) : run())
   return job.result.promise as Promise<CopyJobResult<Name>>
+}
+
+function slotsOfStack(firstId: number): LimitFunction {
+  const slots = stackSlots.get(firstId) ?? pLimit(MAX_JOBS_PER_STACK)
+  stackSlots.set(firstId, slots)
+  return slots
 }
 
 class CopyJob {
@@ -89,11 +97,11 @@ class CopyJob {
   }
 
   async #withHelper<T>(work: (helper: Helper) => Promise<T>): Promise<T> {
-    const { helperIds, signal } = this.#options
-    const subject = this.#options.subject?.concat(` as ${helperIds?.uids.first ?? 0}`)
+    const { owners, signal } = this.#options
+    const subject = this.#options.subject?.concat(JSON.stringify(owners))
     const failed = AbortSignal.any([this.#failure.signal, ...(signal ? [signal] : [])])
     failed.throwIfAborted()
-    const helper = takeIdle(subject) ?? (await Helper.start(helperIds))
+    const helper = takeIdle(subject) ?? (await Helper.start(owners))
     using _listener = addAbortListener(failed, () => void helper.stop(failed.reason))
     try {
       const result = await work(helper)
@@ -110,7 +118,7 @@ class CopyJob {
     helper: Helper,
     name: CopyJobName,
     request: Request,
-  ): Promise<Exclude<Report, { kind: 'alive' | 'reading' }>> {
+  ): Promise<Exclude<Report, { kind: 'alive' | 'reading' | 'device' }>> {
     using opened = new DisposableStack()
     const bytes = opened.adopt(sendOrder(helper, name, request), (each) => each.destroy())
     const allRead = new Promise((resolve) => bytes.once('close', resolve))
@@ -118,6 +126,7 @@ class CopyJob {
       const report = await helper.readReport()
       if (report.kind === 'alive') continue
       if (report.kind === 'reading') this.#upload(bytes).catch((error: unknown) => this.#failure.abort(error))
+      else if (report.kind === 'device') helper.answerDevice(report)
       else if (report.kind === 'result' && report.hasArchive) this.#offerArchive(report.result as object, bytes)
       else {
         if (this.#archive) await allRead

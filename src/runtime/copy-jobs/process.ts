@@ -5,14 +5,32 @@ import { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { systemClock } from '../../shared/base/clock.ts'
-import { receiveDescriptors } from '../../shared/base/descriptor-messages.ts'
+import { receiveDescriptors, sendDescriptors } from '../../shared/base/descriptor-messages.ts'
+import { systemErrorCode } from '../../shared/base/errors.ts'
+import { makeNodeIn, type NodeMaker } from '../tree/index.ts'
+import type { JobParts } from './contract.ts'
 import { readMessages } from './messages.ts'
-import { ALIVE_MS, toReport, type Report } from './reports.ts'
+import { ALIVE_MS, toError, toReport, type JobFailure, type Report } from './reports.ts'
 import { COPY_JOBS, type CopyOrder } from './table.ts'
 
 const DESCRIPTORS_FD = 3
 
 const send = (report: Report): void => void process.stdout.write(`${JSON.stringify(report)}\n`)
+
+const messages = readMessages(process.stdin)
+
+/** Asks essaimd where the kernel refuses: no program in a user namespace may create a device. */
+const makeNode: NodeMaker = async (folder, name, fileType, device) => {
+  try {
+    makeNodeIn(folder, name, fileType, device)
+  } catch (error) {
+    if (systemErrorCode(error) !== 'EPERM') throw error
+    sendDescriptors(DESCRIPTORS_FD, [folder])
+    send({ kind: 'device', name, fileType, device })
+    const failure = (await messages.next()).value as JobFailure | null
+    if (failure) throw toError(failure)
+  }
+}
 
 async function* readUpload(bytes: Socket): AsyncGenerator<Buffer> {
   send({ kind: 'reading' })
@@ -26,8 +44,8 @@ async function perform({ name, request, folders }: CopyOrder): Promise<Report> {
   for (const fd of fds) opened.adopt(fd, closeSync)
   const bytes = opened.adopt(new Socket({ fd: socket, allowHalfOpen: true }), (each) => each.destroy())
   const paths = Object.fromEntries(folders.map((field, index) => [field, `/proc/self/fd/${String(fds[index])}`]))
-  const job = COPY_JOBS[name] as (request: object, upload: Readable) => unknown
-  const result = await job({ ...request, ...paths }, Readable.from(readUpload(bytes)))
+  const job = COPY_JOBS[name] as (request: object, parts: JobParts) => unknown
+  const result = await job({ ...request, ...paths }, { upload: Readable.from(readUpload(bytes)), makeNode })
   if (!(result instanceof Object && 'archive' in result && result.archive instanceof Readable))
     return { kind: 'result', result, hasArchive: false }
   const { archive } = result
@@ -39,5 +57,5 @@ async function perform({ name, request, folders }: CopyOrder): Promise<Report> {
 
 // The report passes through the main thread and the pool, so it shows that neither of them hangs.
 systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
-for await (const order of readMessages(process.stdin)) send(await perform(order as CopyOrder).catch(toReport))
+for await (const order of messages) send(await perform(order as CopyOrder).catch(toReport))
 process.exit(0)

@@ -3,23 +3,23 @@
  * has the folder that the job reads as `source`, and the one that it changes as `target`.
  */
 import { closeSync, openSync } from 'node:fs'
-import { copyTree, isDevice, OPEN_FOLDER, openInRoot, withRoot } from '../tree/index.ts'
+import { copyTree, OPEN_FOLDER, openInRoot, withRoot } from '../tree/index.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
 import { copyIntoImage, unpackIntoImage } from './build-files.ts'
+import type { JobParts } from './contract.ts'
 
 interface FolderCopy {
   readonly source: string
   readonly path: string
   readonly target: string
-  readonly skipsDevices: boolean
 }
 
 /** Copies the content of the folder at `path` in the source. */
-async function copyFolder({ source, path, target, skipsDevices }: FolderCopy): Promise<void> {
+async function copyFolder({ source, path, target }: FolderCopy, { makeNode }: JobParts): Promise<void> {
   using opened = new DisposableStack()
   const from = withRoot(source, (root) => opened.adopt(openInRoot(root, path, OPEN_FOLDER), closeSync))
   const to = opened.adopt(openSync(target, OPEN_FOLDER), closeSync)
-  await copyTree(from, to, skipsDevices ? { skips: isDevice } : {})
+  await copyTree(from, to, { makeNode })
 }
 
 export const COPY_JOBS = { statArchive, getArchive, putArchive, copyIntoImage, unpackIntoImage, copyFolder }

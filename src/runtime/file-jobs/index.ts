@@ -14,7 +14,7 @@ export type { LinkRules, PathStat } from '../copy-jobs/index.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
 export { readPostgresVersion } from './database-files.ts'
 export type { FilesView } from './views.ts'
-export { hasRemoteMount, mayHang } from './remote.ts'
+export { adaptOwners, hasRemoteMount, mayHang } from './remote.ts'
 export type { FileSystemSpace } from './space.ts'
 
 export interface JobOptions extends JobProcessOptions {

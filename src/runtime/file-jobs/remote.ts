@@ -1,6 +1,7 @@
 /** Finds remote file systems, which wait for a server or a FUSE program. Makes no system call on them. */
 import { readlinkSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import type { FileOwners } from '../confined/index.ts'
 import { mountTable } from '../layers/overlay-mount.ts'
 
 const REMOTE_TYPE =
@@ -21,6 +22,11 @@ export function hasRemoteMount(pid: number): boolean {
 export function mayHang(path: string): boolean {
   const points = remotePoints()
   return points.length > 0 && touchesRemote(path, points, MAX_LINKS)
+}
+
+/** A remote file system asks for the caller's user id, so capabilities do not make up for that of root. */
+export function adaptOwners(owners: FileOwners, isRemote: boolean): FileOwners {
+  return isRemote && owners.kind === 'unchanged' ? { kind: 'needs-root' } : owners
 }
 
 function touchesRemote(path: string, points: readonly string[], linksLeft: number): boolean {

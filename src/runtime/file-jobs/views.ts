@@ -21,10 +21,12 @@ export interface FilesView {
   readonly path: string
 }
 
-interface InContainer extends Pick<CopyJobOptions, 'helperIds'> {
+interface InContainer extends Pick<CopyJobOptions, 'owners'> {
   readonly view: FilesView
   readonly containerId: string
 }
+
+type Streams = Pick<CopyJobOptions, 'upload' | 'signal'>
 
 export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
   if (isOfProcess) return openTop(root)
@@ -42,21 +44,21 @@ async function withView<T>({ view }: InContainer, work: (folder: string) => Prom
   return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
 }
 
-function toOptions({ containerId, helperIds }: InContainer, streams: CopyJobOptions): CopyJobOptions {
-  return { ...streams, subject: containerId, helperIds }
+function toOptions({ containerId, owners }: InContainer, streams: Streams): CopyJobOptions {
+  return { ...streams, subject: containerId, owners }
 }
 
-export function statArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
+export function statArchive(request: CopyRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
 }
 
-export function getArchive(request: CopyRequest & InContainer, streams: CopyJobOptions) {
+export function getArchive(request: CopyRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
 }
 
-export function putArchive(request: PutRequest & InContainer, streams: CopyJobOptions) {
+export function putArchive(request: PutRequest & InContainer, streams: Streams) {
   const options = toOptions(request, streams)
   return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))
 }

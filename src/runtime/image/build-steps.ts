@@ -17,7 +17,7 @@ import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
 import { sha256Digest } from '../layers/chain.ts'
-import type { Remapping } from '../userns/index.ts'
+import type { FolderMapping } from '../userns/index.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -65,15 +65,17 @@ export interface BuildImages {
   /** Returns the steps that are kept as build cache. */
   steps(): readonly BuildCacheRecord[]
   pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
-  /** Opens an image's files for this process. An empty id opens an empty tree. */
-  openImage(imageId: string, writable: boolean): Promise<ImageTree>
-  /** Opens an image's files for a read-only mount in a container that has a user namespace. */
-  openForContainer(imageId: string, remapping: Remapping): Promise<ImageTree>
+  /**
+   * Opens an image's files. An empty id opens an empty tree.
+   *
+   * @param mapping gives them the owners of a user namespace
+   */
+  openImage(imageId: string, writable: boolean, mapping?: FolderMapping): Promise<ImageTree>
   /**
    * Opens a folder for a mount in a container. The container's writes are stored separately and do not change the
    * folder.
    */
-  openOver(folder: string, remapping: Remapping | undefined): Promise<ImageTree>
+  openOver(folder: string, mapping: FolderMapping | undefined): Promise<ImageTree>
 }
 
 export class BuildSteps implements BuildImages {
@@ -155,17 +157,13 @@ export class BuildSteps implements BuildImages {
     })
   }
 
-  openImage(imageId: string, writable: boolean): Promise<ImageTree> {
-    return openImageTree(this.#store, imageId, writable)
+  async openImage(imageId: string, writable: boolean, mapping?: FolderMapping): Promise<ImageTree> {
+    using mapped = mapping?.mapFolders()
+    return await openImageTree(this.#store, imageId, writable, mapped?.place)
   }
 
-  async openForContainer(imageId: string, remapping: Remapping): Promise<ImageTree> {
-    using mapped = remapping.mapFolders()
-    return await openImageTree(this.#store, imageId, false, mapped.place)
-  }
-
-  async openOver(folder: string, remapping: Remapping | undefined): Promise<ImageTree> {
-    using mapped = remapping?.mapFolders()
+  async openOver(folder: string, mapping: FolderMapping | undefined): Promise<ImageTree> {
+    using mapped = mapping?.mapFolders()
     return await openTree(this.#store, [folder], true, mapped?.place)
   }
 }

@@ -14,7 +14,7 @@ import {
   FileWriter,
   KEPT_ATTRIBUTE,
   linkFile,
-  makeNode,
+  makeNodeIn,
   ON_FILE,
   ON_PATH,
   OPEN_PATH,
@@ -22,6 +22,7 @@ import {
   setAttribute,
   toText,
   within,
+  type NodeMaker,
   type Owner,
 } from '../tree/index.ts'
 import { TarParser, type TarDetails, type TarHeader } from './tar/parser.ts'
@@ -32,6 +33,8 @@ export interface ExtractIntoOptions {
   readonly owner: (source: Owner) => Owner
   /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
   readonly noOverwriteDirNonDir: boolean
+  /** By default, this process creates pipes and devices itself. */
+  readonly makeNode?: NodeMaker
 }
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK, S_IFIFO } = constants
@@ -114,10 +117,11 @@ class EntryWriter {
     else if (header.type === 'folder') await this.#makeFolder(parents, name, header)
     else {
       try {
-        this.#make(within(this.#folders.open(parents), name), header)
+        await this.#make(this.#folders.open(parents), name, header)
       } catch (error) {
         if (systemErrorCode(error) !== 'EEXIST') throw error
-        this.#make(await this.#clear(parents, name), header)
+        await this.#clear(parents, name)
+        await this.#make(this.#folders.open(parents), name, header)
       }
     }
   }
@@ -177,7 +181,8 @@ class EntryWriter {
     return target
   }
 
-  #make(target: Buffer, header: TarHeader): void {
+  async #make(folder: number, name: string, header: TarHeader): Promise<void> {
+    const target = within(folder, name)
     const attributes = attributesOf(header)
     const { typeFlag, sparse, device } = attributes.details
     if (sparse !== undefined) throw badArchive(header.path, 'sparse files are not supported: pack it without --sparse')
@@ -188,8 +193,9 @@ class EntryWriter {
     }
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]
     if (kind === undefined) throw badArchive(header.path, `its type ${JSON.stringify(typeFlag)} is unknown`)
+    const { makeNode = makeNodeIn } = this.#options
     if (kind === S_IFLNK) symlinkSync(Buffer.from(header.linkPath, 'latin1'), target)
-    else makeNode(target, kind | 0o600, device)
+    else await makeNode(folder, name, kind, device)
     const made = openSync(target, OPEN_PATH | O_NOFOLLOW)
     try {
       if ((fstatSync(made).mode & S_IFMT) !== kind) throw replaced(header.path)

@@ -21,7 +21,7 @@ import { copyAttributes, readIdentity, type AttributeOptions } from './attribute
 import { copyContent, openContent } from './content.ts'
 import { readEntries, toBytes, toText, within } from './names.ts'
 import { removeEntry } from './remove.ts'
-import { linkFile, makeNode, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink } from './syscalls.ts'
+import { linkFile, makeNodeIn, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink, type NodeMaker } from './syscalls.ts'
 
 export type { Owner } from './attributes.ts'
 
@@ -31,14 +31,12 @@ export interface CopyOptions extends AttributeOptions {
    * default everything is copied. The paths are byte strings.
    */
   readonly only?: readonly string[]
-  /** Leaves entries out. It is not asked about folders. */
-  readonly skips?: (facts: Stats) => boolean
+  /** By default, this process creates pipes and devices itself. */
+  readonly makeNode?: NodeMaker
   /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
   readonly noOverwriteDirNonDir?: boolean
   readonly signal?: AbortSignal
 }
-
-export const isDevice = (facts: Stats): boolean => facts.isCharacterDevice() || facts.isBlockDevice()
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT } = constants
 /** Maximum depth of folders. A path has at most 4,096 bytes, and each level keeps two descriptors open. */
@@ -102,8 +100,7 @@ class TreeCopy {
     try {
       const facts = fstatSync(source)
       if (facts.isDirectory()) await this.#copyFolder(source, facts, to, as, path, { isChosen, depth })
-      else if (isChosen && !facts.isSocket() && this.#options.skips?.(facts) !== true)
-        await this.#copyOther(source, facts, to, as, path)
+      else if (isChosen && !facts.isSocket()) await this.#copyOther(source, facts, to, as, path)
     } finally {
       closeSync(source)
     }
@@ -143,8 +140,9 @@ class TreeCopy {
       await this.#copyFile(source, facts, target, path)
       return
     }
+    const { makeNode = makeNodeIn } = this.#options
     if (facts.isSymbolicLink()) symlinkSync(readLink(source), target)
-    else makeNode(target, facts.mode, facts.rdev)
+    else await makeNode(to, name, facts.mode & S_IFMT, facts.rdev)
     const copy = openSync(target, OPEN_PATH | O_NOFOLLOW)
     try {
       const made = fstatSync(copy)

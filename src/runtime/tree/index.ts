@@ -10,7 +10,7 @@
  * convert a descriptor back into a path, because the path may lead elsewhere by then. Close every descriptor that you
  * open. To walk through a tree, or to append names to its path, open it with `sealTree` or `openSealed`.
  */
-export { copyEntry, copyTree, isDevice, type CopyOptions, type Owner } from './copy.ts'
+export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, resolveInRoot, type Trail } from './links.ts'
@@ -21,6 +21,7 @@ export {
   getAttribute,
   linkFile,
   makeNode,
+  makeNodeIn,
   OPEN_FOLDER,
   OPEN_PATH,
   openInRoot,
@@ -31,6 +32,7 @@ export {
   setAttribute,
   setTimes,
   startWriteback,
+  type NodeMaker,
 } from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'
 export {

@@ -1,6 +1,7 @@
 /** Provides system calls that Node lacks and that take descriptors instead of paths. Short ones are synchronous. */
 import { constants } from 'node:fs'
 import { libc, systemError } from '../../shared/base/libc.ts'
+import { within } from './names.ts'
 
 /** The number is the same on every architecture. */
 const SYS_OPENAT2 = 437
@@ -86,6 +87,14 @@ export function readLink(fd: number): Buffer {
  */
 export function makeNode(path: Buffer, mode: number, device: number): void {
   if (libc.mknod(terminated(path), mode, device) !== 0) throw systemError('mknod', path.toString())
+}
+
+/** Creates a pipe or device without permissions in an open folder. `name` is a byte string, and `fileType` like S_IFIFO. */
+export type NodeMaker = (folder: number, name: string, fileType: number, device: number) => void | Promise<void>
+
+/** See `NodeMaker`. @throws the system's error */
+export function makeNodeIn(folder: number, name: string, fileType: number, device: number): void {
+  makeNode(within(folder, name), fileType, device)
 }
 
 /**

@@ -6,9 +6,10 @@
  *
  * Callers: start `UserNamespaces` after the images and volumes, and dispose of each `MappedFolders`.
  */
-export { createUserNamespace, mountWithOwners, readLockedOptions } from './kernel.ts'
-export type { MappedFolders } from './mounts.ts'
+export { createUserNamespace, maybeCloneMount, mountWithOwners, readLockedOptions } from './kernel.ts'
+export { MappedFolders, type FolderMapping } from './mounts.ts'
 export { UserNamespaces, type HeldRemapping, type NamespaceUser } from './namespaces.ts'
+export { probeLayers } from './probe.ts'
 export type { Remapping } from './remapping.ts'
 export {
   accountOf,

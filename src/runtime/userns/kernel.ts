@@ -1,8 +1,9 @@
 /** Creates user namespaces, and mounts that show files with the owners of such a namespace. */
 import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { systemErrorCode } from '../../shared/base/errors.ts'
-import { libc, systemError } from '../../shared/base/libc.ts'
+import { errno, libc, systemError } from '../../shared/base/libc.ts'
 import { startHolder } from './holder.ts'
+import { inMountNamespace } from './mount-namespace.ts'
 
 export interface NamespaceRequest {
   /** Lines of `uid_map` and `gid_map`: the first id inside, the first id on the host, and their number. */
@@ -65,6 +66,8 @@ export function mountWithOwners(source: string, target: string, namespaceFd: num
 export interface MountCloneOptions {
   /** Descriptor of a user namespace whose id mapping applies. */
   readonly namespaceFd?: number
+  /** Descriptor of the mount namespace that has the source. The kernel clones mounts only from within. */
+  readonly mountNamespaceFd?: number
   /** Includes the mounts below the source. */
   readonly isRecursive?: boolean
   readonly isReadOnly?: boolean
@@ -82,11 +85,15 @@ export interface MountCloneOptions {
  */
 function cloneMount(
   source: string,
-  { namespaceFd, isRecursive, isReadOnly, isInert, refusesLinks }: MountCloneOptions,
+  { namespaceFd, mountNamespaceFd, isRecursive, isReadOnly, isInert, refusesLinks }: MountCloneOptions,
 ): number {
   const depth = isRecursive === true ? AT_RECURSIVE : 0
-  const tree = libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | depth)
-  if (tree < 0) throw systemError('open_tree', source)
+  const open = (): number => {
+    const fd = libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | depth)
+    return fd < 0 ? -errno() : fd
+  }
+  const tree = mountNamespaceFd === undefined ? open() : inMountNamespace(mountNamespaceFd, open)
+  if (tree < 0) throw systemError('open_tree', source, -tree)
   let flags = namespaceFd === undefined ? 0n : MOUNT_ATTR_IDMAP
   if (isReadOnly === true) flags |= MOUNT_ATTR_RDONLY
   if (isInert === true) flags |= MOUNT_ATTR_NOSUID_NODEV_NOEXEC

@@ -39,6 +39,10 @@ export function prepareMountFolders(execRoot: string): void {
   chmodSync(rootsFolder(execRoot), 0o711)
 }
 
+export interface FolderMapping {
+  mapFolders(): MappedFolders
+}
+
 /** Shows folders and files with the host ids of one user namespace, until it is disposed of. */
 export class MappedFolders implements Disposable {
   readonly #folder: string

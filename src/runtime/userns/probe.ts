@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { runProgram } from '../../shared/base/program.ts'
 import { mountOverlay } from '../layers/overlay-mount.ts'
-import { createReachableRoot, removeReachableRoot } from './mounts.ts'
+import { createReachableRoot, removeReachableRoot, type FolderMapping } from './mounts.ts'
 import type { Remapping } from './remapping.ts'
 
 /** The folders of layers and volumes. Each may be a file system of its own. */
@@ -16,6 +16,11 @@ const BACKLOG_SYSCTL = 'net.core.somaxconn'
 /** Inside another container, the kernel refuses a new /proc or /sys if parts of the present one are hidden. */
 const SCRIPT = 'mount --no-mtab --read-only --types sysfs sysfs "$0" && echo /proc/sys/net/core/*'
 
+interface Roots {
+  readonly dataRoot: string
+  readonly execRoot: string
+}
+
 export interface ProbeResult {
   /** Containers in a user namespace cannot set these, and work without them. */
   readonly hiddenSysctls: readonly string[]
@@ -26,13 +31,10 @@ export interface ProbeResult {
  *
  * @throws the error of the step that the machine refuses
  */
-export async function probeRemapping(
-  remapping: Remapping,
-  { dataRoot, execRoot }: { readonly dataRoot: string; readonly execRoot: string },
-): Promise<ProbeResult> {
-  removeReachableRoot(execRoot, NAME)
+export async function probeRemapping(remapping: Remapping, roots: Roots): Promise<ProbeResult> {
+  const { execRoot } = roots
+  probeLayers(remapping, roots)
   try {
-    tryOverlay(remapping, dataRoot, execRoot)
     const { path } = createReachableRoot(execRoot, NAME, remapping.gids.first)
     const unshare = ['unshare', '--net', '--pid', '--fork', '--mount-proc']
     const args = [`--user=${remapping.namespacePath}`, ...unshare, 'sh', '-c', SCRIPT, path]
@@ -44,10 +46,14 @@ export async function probeRemapping(
   }
 }
 
-function tryOverlay(remapping: Remapping, dataRoot: string, execRoot: string): void {
-  using mapped = remapping.mapFolders()
+/** Tries only an overlay on mapped layers. @throws the error of the step that the machine refuses */
+export function probeLayers(mapping: FolderMapping, { dataRoot, execRoot }: Roots): void {
+  removeReachableRoot(execRoot, NAME)
+  using opened = new DisposableStack()
+  opened.defer(() => removeReachableRoot(execRoot, NAME))
+  const mapped = opened.use(mapping.mapFolders())
   // This overlay shows all volumes, so it is for the host's root only.
-  using target = createReachableRoot(execRoot, NAME, 0)
+  const target = createReachableRoot(execRoot, NAME, 0).path
   const lower = DATA_FOLDERS.map((name) => mapped.place(join(dataRoot, name)))
-  mountOverlay({ lower, base: dataRoot, target: target.path })
+  mountOverlay({ lower, base: dataRoot, target })
 }

@@ -8,7 +8,7 @@
 import type { FolderSurvey } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
-import type { IdRanges } from '../userns/subordinate-ids.ts'
+import type { FileOwners } from '../confined/index.ts'
 
 export type VolumeFilters = ReadonlyMap<string, readonly string[]>
 
@@ -33,8 +33,7 @@ export interface CopyUpRequest {
   readonly isReadOnly?: boolean
   /** Converts the volume's path to the one with remapped file owners, as `rootfs` has them. */
   readonly place?: (path: string) => string
-  /** These owners, if the copy should run as their root. */
-  readonly helperIds?: IdRanges | undefined
+  readonly owners: FileOwners
 }
 
 /** A volume as its plugin describes it. */

@@ -8,12 +8,11 @@
 import { randomUUID } from 'node:crypto'
 import { closeSync, fstatSync, lstatSync, mkdirSync, renameSync, statSync } from 'node:fs'
 import { internalError, invalidArgument, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import type { FileOwners } from '../confined/index.ts'
 import { runCopyJob } from '../copy-jobs/index.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
   copyAttributes,
-  copyTree,
-  isDevice,
   isEmptyFolder,
   makeFolderInRoot,
   ON_PATH,
@@ -25,13 +24,12 @@ import {
   removeEntry,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
-  sealTree,
   sharedPathOf,
   walk,
   within,
   withRoot,
 } from '../tree/index.ts'
-import { HIGH_ID_ADVICE, OVERFLOW_ID, type IdRanges } from '../userns/subordinate-ids.ts'
+import { HIGH_ID_ADVICE, OVERFLOW_ID } from '../userns/subordinate-ids.ts'
 
 /** A random text follows, because two nodes may fill a volume on a file server at the same time. */
 const INCOMPLETE = '.essaim-incomplete-'
@@ -60,8 +58,8 @@ export async function copyUp(options: {
   readonly isReadOnly?: boolean
   /** The copy also survives a power cut. */
   readonly isDurable?: boolean
-  /** See `CopyJobOptions`. */
-  readonly helperIds?: IdRanges | undefined
+  /** Of `rootfs` and `target`. */
+  readonly owners: FileOwners
 }): Promise<void> {
   if (options.subpath !== undefined && options.isReadOnly !== true) createIfMissing(options.target, options.subpath)
   if (options.copies === false) return
@@ -112,29 +110,24 @@ async function fill(source: number, volume: number, options: CopyUpOptions): Pro
 }
 
 async function copyFiles(source: number, target: number, options: CopyUpOptions): Promise<void> {
-  const { rootfs, destination, helperIds } = options
-  const skipsDevices = helperIds !== undefined && (await examineMapped(source)).hasDevices
-  if (helperIds) ON_PATH.chown(target, helperIds.uids.first, helperIds.gids.first)
-  const request = { source: rootfs, path: destination, target: sharedPathOf(target), skipsDevices }
-  await runCopyJob('copyFolder', request, { subject: rootfs, helperIds })
-  if (!skipsDevices) return
-  using from = sealTree(sharedPathOf(source), 'read')
-  using to = sealTree(sharedPathOf(target), 'write')
-  await copyTree(from.fd, to.fd, { skips: (facts) => !isDevice(facts) })
+  const { rootfs, destination, owners } = options
+  if (owners.kind === 'stack') {
+    await refuseUnmapped(source)
+    ON_PATH.chown(target, owners.ids.uids.first, owners.ids.gids.first)
+  }
+  const request = { source: rootfs, path: destination, target: sharedPathOf(target) }
+  await runCopyJob('copyFolder', request, { subject: rootfs, owners })
 }
 
 /**
- * Looks for what a helper in a user namespace cannot copy: devices, and owners that it would take for `nobody`.
+ * Looks for owners that a helper with a stack's ids would take for `nobody`.
  *
  * @throws invalid-argument `id-not-mapped`
  */
-async function examineMapped(folder: number): Promise<{ readonly hasDevices: boolean }> {
-  let hasDevices = false
+async function refuseUnmapped(folder: number): Promise<void> {
   await walk(sharedPathOf(folder), (_path, facts) => {
     if (facts.uid === OVERFLOW_ID || facts.gid === OVERFLOW_ID) throw invalidArgument('id-not-mapped', HIGH_OWNER)
-    hasDevices ||= isDevice(facts)
   })
-  return { hasDevices }
 }
 
 /** Moves the files of a complete copy to their places, without replacing any. Returns false if there is no such copy. */

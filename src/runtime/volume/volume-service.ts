@@ -11,7 +11,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import { mayHang, runFileJob } from '../file-jobs/index.ts'
+import { adaptOwners, mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'
 import { createClusterDisk } from './cluster-disk.ts'
@@ -335,7 +335,8 @@ export class Volumes implements VolumeService {
       const isMounted = this.#volumes.dataPath(volume) === undefined
       const options = { mayHang: isMounted && mayHang(path), clock: this.#clock }
       const isDurable = !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)
-      await runFileJob('copyUp', { ...request, isDurable, target: place?.(path) ?? path }, options)
+      const owners = adaptOwners(request.owners, options.mayHang)
+      await runFileJob('copyUp', { ...request, isDurable, owners, target: place?.(path) ?? path }, options)
     }
     // Only copies must not overlap. On a volume that hangs, a job in the queue would hold up the other containers.
     await (request.copies === false ? run() : this.#volumes.changes.run(name, run))

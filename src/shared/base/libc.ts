@@ -57,6 +57,8 @@ export const libc = {
   pthreadSigmask: declare<[number, Bytes, null]>('int pthread_sigmask(int how, const void *set, void *old)'),
   setns: declare<Numbers<2>>('int setns(int fd, int kind)'),
   unshare: declare<[number]>('int unshare(int flags)'),
+  fchdir: declare<[number]>('int fchdir(int fd)'),
+  chroot: declare<[string]>('int chroot(const char *path)'),
   prctl: declare<Numbers<5>>('int prctl(int option, long a, long b, long c, long d)'),
   syscall: declare<Numbers<4>>('long syscall(long number, long a, long b, long c)'),
 

@@ -9,4 +9,6 @@ export const OWN_USERS = {
   backup: 65_523,
   /** Programs that only convert their input, such as xz. */
   parser: 65_524,
+  /** Copies files for containers outside contained stacks. */
+  copier: 65_525,
 } as const

@@ -189,7 +189,7 @@ test('files have the owners that the container sees, wherever they are looked at
   const foreign = rawTar({ name: 'foreign', data: 'x', pax: { uid: '1500000000', gid: '20' } })
   assert.equal((await daemon.call('PUT', `/containers/${id}/archive?path=/`, foreign)).status, 200)
   assert.equal(listed(`/containers/${id}/archive?path=/foreign`), '0/20 foreign\n')
-  assert.match((await daemon.call('PUT', `/containers/${id}/archive?path=/dev`, foreign)).text, /in a tmpfs/)
+  assert.equal((await daemon.call('PUT', `/containers/${id}/archive?path=/dev`, foreign)).status, 200)
   put('/srv')
   assert.equal(listed(`/containers/${id}/archive?path=/srv`), '0/0 srv/\n33/34 srv/file\n33/34 srv/web\n')
   assert.match(listed(`/containers/${id}/export`), /^33\/34 srv\/file$/m)

@@ -147,7 +147,10 @@ test('an archive that ends within a file is refused, and a signal ends the trans
   const leaving = new AbortController()
   const upload = new Readable({ read: () => leaving.abort(new Error('gone')) })
   const request = { target: container, destination: '/', instruction: 'ADD', owner: undefined }
-  await assert.rejects(runCopyJob('unpackIntoImage', request, { upload, signal: leaving.signal }), /gone/)
+  await assert.rejects(
+    runCopyJob('unpackIntoImage', request, { owners: { kind: 'unchanged' }, upload, signal: leaving.signal }),
+    /gone/,
+  )
 })
 
 for (const [kind, swap] of [

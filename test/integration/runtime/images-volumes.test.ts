@@ -152,12 +152,12 @@ test('only the first use of an empty volume copies content, owner and mode', asy
   chmodSync(join(rootfs, 'srv/data'), 0o1770)
   symlinkSync('/srv', join(rootfs, 'link'))
   const { Mountpoint } = await volumes.create({ Name: 'copied' })
-  await volumes.copyUp({ volume: 'copied', rootfs, destination: '/link/data' })
+  await volumes.copyUp({ owners: { kind: 'unchanged' }, volume: 'copied', rootfs, destination: '/link/data' })
   assert.equal(readFileSync(join(Mountpoint, 'sub/file'), 'utf8'), 'image')
   const stats = statSync(Mountpoint)
   assert.deepEqual([stats.uid, stats.gid, stats.mode & 0o7777], [1234, 4321, 0o1770])
   writeFileSync(join(rootfs, 'srv/data/later'), '')
-  await volumes.copyUp({ volume: 'copied', rootfs, destination: '/link/data' })
+  await volumes.copyUp({ owners: { kind: 'unchanged' }, volume: 'copied', rootfs, destination: '/link/data' })
   assert.deepEqual(readdirSync(Mountpoint), ['sub'])
 })
 
@@ -187,7 +187,7 @@ test("a copy of the image's files that is killed at any moment is completed by t
       readdirSync(target).some((name) => name.startsWith('.essaim-')),
       'the copy was not interrupted',
     )
-    await volumes.copyUp({ ...request, volume })
+    await volumes.copyUp({ owners: { kind: 'unchanged' }, ...request, volume })
     assert.deepEqual(readdirSync(target).sort(), names)
     for (const name of names) assert.equal(readFileSync(join(target, name), 'utf8'), name)
   }
@@ -200,7 +200,7 @@ test('a link in the image that points to the host is followed within the image',
   writeFileSync(join(folder, 'outside/secret'), 'host')
   symlinkSync(`../../../../../../..${folder}/outside`, join(rootfs, 'data'))
   const { Mountpoint } = await volumes.create({ Name: 'careful' })
-  await volumes.copyUp({ volume: 'careful', rootfs, destination: '/data' })
+  await volumes.copyUp({ owners: { kind: 'unchanged' }, volume: 'careful', rootfs, destination: '/data' })
   assert.deepEqual(readdirSync(Mountpoint), [])
 })
 
@@ -225,7 +225,9 @@ test('a process in the volume that replaces a folder by a link gets nothing writ
   const attacked = once(attacker, 'close')
   try {
     // The attack may make the copy fail.
-    await volumes.copyUp({ volume: 'shared', rootfs, destination: '/data' }).catch(() => undefined)
+    await volumes
+      .copyUp({ owners: { kind: 'unchanged' }, volume: 'shared', rootfs, destination: '/data' })
+      .catch(() => undefined)
   } finally {
     // The attacker exits by itself, so that none of its child processes remain.
     writeFileSync(join(folder, 'stop'), '')
