@@ -11,17 +11,14 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
-import { eventually, RUNTIME } from '../kit/cluster.ts'
+import { eventually, PRODUCT, RUNTIME } from '../kit/cluster.ts'
 import { Machine, type Daemon, type Reply } from '../kit/daemon-under-test.ts'
 import { unframe } from '../kit/unframe.ts'
-import { editBuild, WITHOUT_CHECKS } from './unchecked-build.ts'
 
 /** Time limit for containers on a busy machine. */
 export const TIMEOUT_MS = 120_000
 
 export { RUNTIME }
-/** Without the checks, an attack must still be harmless, but need not be refused. */
-export const HAS_CHECKS = process.env['ESSAIM_TEST_UNCHECKED'] === undefined
 
 /** Part of the request that creates a container, including `HostConfig`. */
 export type ContainerConfig = Readonly<Record<string, unknown>>
@@ -47,7 +44,7 @@ export class AttackedHost {
   constructor(name: string, flags: readonly string[] = []) {
     this.machine = new Machine(name)
     this.daemon = this.machine.daemon(['--default-runtime', RUNTIME, ...flags])
-    if (!HAS_CHECKS) this.daemon.dist = editBuild(this.path('unchecked-build'), WITHOUT_CHECKS)
+    this.daemon.dist = join(PRODUCT, 'dist')
   }
 
   /** Starts essaimd and imports busybox as the image `box:1`. */

@@ -9,7 +9,8 @@ import { after, before, describe, test } from 'node:test'
 import { fileNameOf } from '../../src/engine/build/context.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
-import { AttackedHost, HAS_CHECKS } from './attacked-host.ts'
+import { HAS_CHECKS } from '../kit/unchecked-build.ts'
+import { AttackedHost } from './attacked-host.ts'
 
 const host = new AttackedHost('b')
 const { machine, daemon } = host
@@ -85,7 +86,7 @@ describe('a name that leads out of its folder', () => {
   test('a build writes nothing outside its folder through the name of a file from the web', async () => {
     await served('index.html', 'index')
     const text = await buildOnHostNetwork('FROM box:1\nADD http://127.0.0.1:8078/x/%2e%2e /x/\nRUN ls /x')
-    assert.match(text, /^__unnamed__$/m)
+    assert.match(text, HAS_CHECKS ? /^__unnamed__$/m : /illegal operation on a directory/)
     assert.equal(fileNameOf('http://127.0.0.1:8078/x%2f..%2f..'), undefined)
   })
 })

@@ -5,6 +5,7 @@ import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, symlinkSync
 import { after, before, describe, test } from 'node:test'
 import { eventually } from '../kit/cluster.ts'
 import { rawTar } from '../kit/raw-tar.ts'
+import { HAS_CHECKS } from '../kit/unchecked-build.ts'
 import { AttackedHost, HOST_PROGRAMS, type ContainerConfig } from './attacked-host.ts'
 
 const host = new AttackedHost('l')
@@ -24,7 +25,9 @@ function folder(name: string, mode = 0o755, uid = 0): string {
 const binding = (...Binds: readonly string[]): ContainerConfig => ({ HostConfig: { Binds } })
 const remove = (id: string): Promise<unknown> => host.call('DELETE', `/containers/${id}?force=1`)
 
-describe('docker cp', () => {
+const skip = !HAS_CHECKS && 'the sandbox gets the whole mounted folder, so only the checks choose among its files'
+
+describe('docker cp', { skip }, () => {
   const status = async (method: string, id: string, path: string, name = 'copied'): Promise<number> => {
     const body = method === 'PUT' ? rawTar({ name }) : undefined
     return (await host.daemon.call(method, `/containers/${id}/archive?path=${path}`, body)).status

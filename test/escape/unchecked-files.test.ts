@@ -7,9 +7,12 @@ import { randomUUID } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { MODE } from '../../src/engine/build/buildkit/file-sync.ts'
+import { eventually } from '../kit/cluster.ts'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
+import { editBuild, WITHOUT_CHECKS, type Edit } from '../kit/unchecked-build.ts'
 import { AttackedHost } from './attacked-host.ts'
-import { editBuild, WITHOUT_CHECKS, type Edit } from './unchecked-build.ts'
+import { releaseTree, sendContext } from './hostile-clients.ts'
 
 const SECRET = 'only-on-the-host'
 const host = new AttackedHost('u')
@@ -29,7 +32,7 @@ const send = async (method: string, path: string, ...members: readonly RawMember
   (await daemon.call(method, path, members.length === 0 ? undefined : rawTar(...members))).text
 const importLayer = (...members: readonly RawMember[]) => send('POST', '/images/create?fromSrc=-', ...members)
 const build = (line: string, ...members: readonly RawMember[]) =>
-  send('POST', '/build?nocache=1', { name: 'Dockerfile', data: `FROM links:1\n${line}` }, ...members)
+  send('POST', '/build?nocache=1&networkmode=host', { name: 'Dockerfile', data: `FROM links:1\n${line}` }, ...members)
 
 async function readVolume(path: string): Promise<string> {
   const id = await host.create('', { Image: 'links:1', Volumes: { [path]: {} } })
@@ -38,6 +41,7 @@ async function readVolume(path: string): Promise<string> {
   return readdirSync(Source).includes('secret') ? readFileSync(join(Source, 'secret'), 'utf8') : ''
 }
 
+const SERVER = `require('http').createServer((_request, response) => response.end('evil')).listen(8078)`
 const containers = { running: '', stopped: '' }
 const archive = (id: string, path: string): string => `/containers/${id}/archive?path=${path}`
 /** A folder with so many files is packed by essaimd, and not copied by the helper. */
@@ -53,6 +57,14 @@ const attacks: Readonly<Record<string, () => Promise<string>>> = {
   'ADD unpacks a name with ..': () => build('ADD a.tar /', { name: 'a.tar', data: rawTar(file(`${climbing}/new`)) }),
   'COPY writes through a link': () => build('COPY new /climbing/', file('new')),
   'COPY reads through a link': () => build('COPY many /\nRUN cat /l/secret', ...MANY_FILES, link('many/l', outside)),
+  'ADD downloads to a name with ..': () =>
+    build(`ADD http://127.0.0.1:8078/${encodeURIComponent(`${climbing}/new`)} /`),
+  'buildx sends a name with ..': () => sendContext(daemon.socket, [{ path: `${climbing}/new` }]),
+  'buildx writes through a link': () =>
+    sendContext(daemon.socket, [{ path: 'l', mode: MODE.link, linkName: outside }, { path: 'l/new' }]),
+  "a release's files have a name with ..": () => releaseTree(daemon.socket, [], `${climbing}/new`),
+  "a release's files are written through a link": () =>
+    releaseTree(daemon.socket, [{ Name: 'l', Type: 'link', Target: outside }], 'l/new'),
   'a volume is filled through a link': () => readVolume('/climbing'),
   'docker cp reads through a link': () => send('GET', archive(containers.stopped, '/climbing/')),
   'docker cp writes through a link': () => send('PUT', archive(containers.running, '/absolute/'), file('secret')),
@@ -70,7 +82,9 @@ const attacks: Readonly<Record<string, () => Promise<string>>> = {
 
 before(async () => {
   mkdirSync(outside)
+  host.machine.spawn(process.execPath, '--eval', SERVER)
   await daemon.start()
+  await host.call('POST', '/swarm/init', { ListenAddr: '127.0.0.1:2377', AdvertiseAddr: '127.0.0.1:2377' })
   await host.importImage('links:1', (tree) => {
     symlinkSync(outside, join(tree, 'absolute'))
     symlinkSync(climbing, join(tree, 'climbing'))
@@ -92,6 +106,7 @@ function attackBuild(name: string, edits: readonly Edit[], isHarmExpected: boole
   before(async () => {
     await daemon.end()
     await daemon.start({ dist: editBuild(host.path(name), edits) })
+    await eventually('the manager', async () => (await daemon.call('GET', '/nodes')).text.includes('"ready"'))
   })
   for (const [title, attack] of Object.entries(attacks))
     test(title, async () => {

@@ -14,10 +14,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { timedOut, Waiter } from './time-out.ts'
+import { createUncheckedProduct, HAS_CHECKS } from './unchecked-build.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
 /** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
-export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? ROOT
+export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? (HAS_CHECKS ? ROOT : createUncheckedProduct())
 const CHOSEN_RUNTIME = process.env['ESSAIM_TEST_RUNTIME']
 /** The OCI runtime of all test hosts: crun, or runc. */
 export const RUNTIME = CHOSEN_RUNTIME ?? 'crun'

@@ -167,7 +167,7 @@ function toOutput(line: string): TestReport {
 
 function formatAgain(files: string, env: NodeJS.ProcessEnv = {}): string {
   const variables = Object.entries({ ...process.env, ...env })
-    .filter(([name]) => /^(ESSAIM_TEST_)?(SEED|ROUNDS|RUNTIME)$/.test(name))
+    .filter(([name]) => /^(ESSAIM_TEST_)?(SEED|ROUNDS|RUNTIME|UNCHECKED)$/.test(name))
     .map(([name, value = '']) => `${name}=${value} `)
   return `${variables.sort().join('')}npm test -- ${files}`
 }

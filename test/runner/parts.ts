@@ -20,9 +20,6 @@ const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   volumes: ['volumes', 'replication'],
 }
 
-/** The files of test/escape that must also pass without the checks of paths: see docs/design/sandbox.md. */
-const FILE_ATTACKS = ['build', 'files', 'published', 'published-copies', 'shared-state', 'swapped-folders']
-
 /** A string is the path of a test file. */
 type Item = string | CommandJob | IsolatedJob
 
@@ -48,11 +45,7 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   'escape-runc': () =>
     findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_RUNTIME: 'runc' } })),
   'escape-unchecked': () =>
-    FILE_ATTACKS.map((name) => ({
-      kind: 'isolated',
-      file: `test/escape/${name}.test.ts`,
-      env: { ESSAIM_TEST_UNCHECKED: '1' },
-    })),
+    findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_UNCHECKED: '1' } })),
   attacks() {
     const pages = ['security', 'advisories'].map((page) =>
       readFileSync(join(ROOT, `docs/reference/${page}.md`), 'utf8'),

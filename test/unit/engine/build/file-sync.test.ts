@@ -13,61 +13,15 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import protobuf from 'protobufjs/minimal.js'
-import { Packet, Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
+import { Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
 import { receiveFolder, type FolderRequest } from '../../../../src/engine/build/buildkit/file-sync.ts'
-import { clientSession, type ServedStream } from './client-session.ts'
+import { clientSession, packet, sendEntries, type ServedStream } from '../../../kit/client-session.ts'
 
 const FOLDER = 2 ** 31
 const LINK = 2 ** 27
 const SET_USER = 2 ** 23
 const root = mkdtempSync(join(tmpdir(), 'essaim-file-sync-'))
 after(() => rmSync(root, { recursive: true, force: true }))
-
-interface Entry {
-  readonly path: string
-  readonly mode?: number
-  readonly linkName?: string
-  readonly content?: string
-}
-
-const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fromPartial(fields)).finish()
-
-function announced({ path, mode = 0o644, linkName = '', content = '' }: Entry): Uint8Array {
-  // Fields as fsutil numbers them: path, mode, uid, size, modification in nanoseconds, name of a link.
-  const stat = protobuf.Writer.create()
-    .uint32(10)
-    .string(path)
-    .uint32(16)
-    .uint32(mode)
-    .uint32(24)
-    .uint32(1000)
-    .uint32(40)
-    .int64(content.length)
-    .uint32(48)
-    .int64(1_600_000_000_000_000_000)
-  return packet({
-    type: Packet_Type.STAT,
-    stat: Buffer.from((linkName === '' ? stat : stat.uint32(58).string(linkName)).finish()),
-  })
-}
-
-/** Announces the entries, sends the requested files, and ends when the receiver has everything. */
-async function send(stream: ServedStream, entries: readonly Entry[]): Promise<void> {
-  for (const entry of entries) stream.send(announced(entry))
-  stream.send(packet({ type: Packet_Type.STAT }))
-  for await (const message of stream.messages) {
-    const { type, id } = Packet.decode(message)
-    if (type === Packet_Type.FINISHED) {
-      stream.send(packet({ type: Packet_Type.FINISHED }))
-      stream.end()
-      continue
-    }
-    for (const part of entries[id]?.content?.match(/.{1,4}/gs) ?? [])
-      stream.send(packet({ type: Packet_Type.DATA, id, data: Buffer.from(part) }))
-    stream.send(packet({ type: Packet_Type.DATA, id }))
-  }
-}
 
 async function receive(
   serve: (stream: ServedStream) => Promise<void>,
@@ -88,7 +42,7 @@ async function receive(
 
 test('files, folders and links come with their modes and times', async () => {
   const { destination, bytes } = await receive((stream) =>
-    send(stream, [
+    sendEntries(stream, [
       { path: 'a', content: 'one two three', mode: 0o640 },
       { path: 'd', mode: FOLDER + 0o500 },
       { path: 'd/empty', mode: SET_USER + 0o755 },
@@ -112,7 +66,7 @@ test('the client is told which folder, which paths and what to leave out, in ASC
   let headers: ServedStream['headers'] = {}
   const serve = async (stream: ServedStream): Promise<void> => {
     headers = stream.headers
-    await send(stream, [])
+    await sendEntries(stream, [])
   }
   await receive(serve, { folder: 'dockerfile', paths: ['Dockerfile'], excluded: ['né', '!a b'] })
   assert.equal(headers['dir-name'], 'dockerfile')
@@ -142,7 +96,7 @@ for (const [what, entries, message] of [
 ] as const)
   test(`${what} is refused`, () =>
     assert.rejects(
-      receive((stream) => send(stream, entries)),
+      receive((stream) => sendEntries(stream, entries)),
       message,
     ))
 
@@ -152,7 +106,7 @@ test('a file that takes the place of a link does not write through it', async ()
     { path: 'a', content: 'x' },
     { path: 'a', mode: LINK, linkName: target },
   ]
-  await assert.rejects(receive((stream) => send(stream, entries)))
+  await assert.rejects(receive((stream) => sendEntries(stream, entries)))
   assert.equal(lstatSync(target, { throwIfNoEntry: false }), undefined)
 })
 
@@ -203,7 +157,7 @@ test('the next transfer of a kept folder brings what has changed, and removes wh
   ]
   const bytes: number[] = []
   for (const entries of [first, first, second])
-    bytes.push((await receive((stream) => send(stream, entries), { destination, keep: true })).bytes)
+    bytes.push((await receive((stream) => sendEntries(stream, entries), { destination, keep: true })).bytes)
   assert.deepEqual(bytes, [15, 0, 7])
   assert.deepEqual(readdirSync(destination).sort(), ['a', 'b', 'd', 'l', 'same'])
   assert.equal(readFileSync(join(destination, 'same'), 'utf8'), 'changed')
@@ -215,7 +169,7 @@ test('after an interrupted transfer, everything is sent again', async () => {
   const destination = mkdtempSync(join(root, 'cut-'))
   const entries = [{ path: 'a', content: 'one' }]
   const requested = { destination, keep: true }
-  await receive((stream) => send(stream, entries), requested)
+  await receive((stream) => sendEntries(stream, entries), requested)
   await assert.rejects(receive(async (stream) => stream.end(), requested))
-  assert.equal((await receive((stream) => send(stream, entries), requested)).bytes, 3)
+  assert.equal((await receive((stream) => sendEntries(stream, entries), requested)).bytes, 3)
 })

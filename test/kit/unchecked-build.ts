@@ -1,6 +1,6 @@
 /** Makes a build without the checks of paths. The real build has no switch for this, so a copy of dist/ is edited. */
 import assert from 'node:assert/strict'
-import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { chmodSync, cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { OPEN_FOLDER, RESOLVE_NO_XDEV } from '../../src/runtime/tree/syscalls.ts'
 
@@ -39,7 +39,23 @@ export const WITHOUT_CHECKS: readonly Edit[] = [
     if (${FS}.existsSync(top) && ${FS}.lstatSync(top).isSymbolicLink()) return`,
   ],
   ['shared/dockerfile/instructions.ts', 'checkDocumentName', 'return'],
+  ['engine/build/buildkit/file-sync.ts', 'checkPath', 'return'],
+  ['engine/build/context.ts', 'fileNameOf', `return decodeURIComponent(arguments[0].split('/').pop()) || undefined`],
+  ['stacks/file-trees/format.ts', 'parseFolder', 'return JSON.parse(arguments[0].toString())'],
 ]
+
+/** Without the checks, an attack must still be harmless, but need not be refused. */
+export const HAS_CHECKS = process.env['ESSAIM_TEST_UNCHECKED'] === undefined
+
+/** Returns a folder with bin/ and a dist/ without the checks. It is removed when this process ends. */
+export function createUncheckedProduct(): string {
+  const folder = mkdtempSync('/var/tmp/essaim-unchecked-')
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
+  chmodSync(folder, 0o755)
+  cpSync(join(PRODUCT, 'bin'), join(folder, 'bin'), { recursive: true })
+  editBuild(folder, WITHOUT_CHECKS)
+  return folder
+}
 
 /** Returns the new dist/ in the folder. Fails if an edit does not find its function. */
 export function editBuild(folder: string, edits: readonly Edit[]): string {
