@@ -3,6 +3,7 @@ import { SerialQueue } from '../shared/base/lifecycle.ts'
 import { Waiters } from '../shared/base/waiters.ts'
 import { StreamHub } from '../runtime/container/index.ts'
 import type { MemoryFile, WaitCondition, WaitResult } from './contract.ts'
+import { OpenCopies } from './files/open-copies.ts'
 import type { ContainerFacts, ContainerProgress, ContainerRecord, MountRecord } from './record.ts'
 
 export class Container {
@@ -21,6 +22,7 @@ export class Container {
   removing = false
   /** Number of `docker cp` requests that use the stopped container's files. The files stay mounted while any does. */
   views = 0
+  readonly copies = new OpenCopies()
   /**
    * Number of restarts that are currently stopping the container. Meanwhile `AutoRemove` does not apply. A stop sets
    * this to 0.

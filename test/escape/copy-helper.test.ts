@@ -1,15 +1,17 @@
-/** What an attacker would have who has taken over the helper that copies files. */
+/** What an attacker gains who takes over the helper that copies files, or who never finishes a copy. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { closeSync, constants, existsSync, mkdirSync, openSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { readlinkSync, writeFileSync } from 'node:fs'
-import { request } from 'node:http'
+import { request, type ClientRequest, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import { createDevice } from '../../src/runtime/copy-jobs/devices.ts'
 import { unlessErrno } from '../../src/shared/base/errors.ts'
 import { OWN_USERS } from '../../src/shared/base/own-users.ts'
 import { eventually } from '../kit/cluster.ts'
-import { rawMember, rawTar } from '../kit/raw-tar.ts'
+import { rawMember, rawTar, type RawMember } from '../kit/raw-tar.ts'
 import { AttackedHost } from './attacked-host.ts'
 
 const SHIFTED_ROOT = 0x7000_0000
@@ -27,6 +29,8 @@ after(() => host.remove())
 const read = (path: string): string => unlessErrno(['ENOENT', 'ESRCH'], () => readFileSync(path, 'utf8')) ?? ''
 const isHelper = (pid: string): boolean => /^[^\0]*node\0[^\0]*\0[^\0]*copy-job/.test(read(`/proc/${pid}/cmdline`))
 const listHelpers = (): readonly string[] => readdirSync('/proc').filter((name) => /^\d+$/.test(name) && isHelper(name))
+
+const listDescriptors = (pid: string) => readdirSync(`/proc/${pid}/fd`).map((fd) => `/proc/${pid}/fd/${fd}`)
 
 /** Returns the host's user ids of the helpers that the work starts. Each outlives its job by two seconds. */
 async function findUsers(work: () => Promise<unknown>): Promise<readonly number[]> {
@@ -78,13 +82,54 @@ for (const state of ['running', 'stopped'])
     await assertSpecialFiles(id, '/bin')
   })
 
+/** Sends the start of an archive, and never its end. */
+function beginUpload(id: string, path: string, ...members: readonly RawMember[]): ClientRequest {
+  const upload = request({ socketPath: daemon.socket, method: 'PUT', path: `/containers/${id}/archive?path=${path}` })
+  upload.on('error', () => undefined).write(Buffer.concat(members.map(rawMember)))
+  return upload
+}
+
+for (const state of ['running', 'stopped'])
+  test(`an unfinished upload ends with its ${state} container, and leaves only files of root`, async (t) => {
+    const shared = host.path(`shared-${state}`)
+    mkdirSync(shared)
+    const id = await host.create('exec sleep 1000', { HostConfig: { Binds: [`${shared}:/shared`] } })
+    if (state === 'running') await host.call('POST', `/containers/${id}/start`)
+    const upload = beginUpload(id, '/shared', { name: 'app/', type: '5' }, { name: 'app/half', size: '00000100000\0' })
+    t.after(() => upload.destroy())
+    const answered = once(upload, 'response') as Promise<[IncomingMessage]>
+    await eventually('the first file', () => Promise.resolve(existsSync(join(shared, 'app/half'))))
+    await host.call('DELETE', `/containers/${id}?force=1`)
+    assert.match(await text((await answered)[0]), /stopped or was removed before the copy was complete/)
+    for (const name of ['app', 'app/half']) assert.equal(statSync(join(shared, name)).uid, 0)
+  })
+
+test('a download that nobody reads does not keep the mounts of a stopped container', async (t) => {
+  const script = 'dd if=/dev/zero of=/memory/large bs=1M count=32; echo ready; exec sleep 1000'
+  const id = await host.launch(script, { HostConfig: { Tmpfs: { '/memory': '' } } })
+  await host.printed(id, 'ready')
+  const download = request({ socketPath: daemon.socket, path: `/containers/${id}/archive?path=/memory` }).end()
+  t.after(() => download.destroy())
+  const [response] = (await once(download, 'response')) as [IncomingMessage]
+  const isHeld = (): boolean => listDescriptors(String(daemon.pid)).some((path) => existsSync(`${path}/memory/large`))
+  assert.ok(isHeld())
+  await host.call('POST', `/containers/${id}/stop?t=0`)
+  assert.ok(!isHeld())
+  await assert.rejects(text(response), { code: 'ECONNRESET' })
+})
+
+test('docker cp sees the mounts that a privileged container has made unbindable', async () => {
+  const script = 'mkdir /u; mount -t tmpfs u /u; mount --make-unbindable /u; echo inside >/u/file; echo ready'
+  const id = await host.launch(`${script}; exec sleep 1000`, { HostConfig: { Privileged: true } })
+  await host.printed(id, 'ready')
+  assert.match((await host.call('GET', `/containers/${id}/archive?path=/u`)).text, /inside/)
+})
+
 test('the helper cannot open a device that a running container has created', async (t) => {
   const id = await host.launch('mknod /zero c 1 5; mknod /dev/other c 1 5; echo ready; exec sleep 1000')
   await host.printed(id, 'ready')
-  const upload = request({ socketPath: daemon.socket, method: 'PUT', path: `/containers/${id}/archive?path=/` })
+  const upload = beginUpload(id, '/', { name: 'first' })
   t.after(() => upload.destroy())
-  upload.on('error', () => undefined).write(rawMember({ name: 'first' }))
-  const listDescriptors = (pid: string) => readdirSync(`/proc/${pid}/fd`).map((fd) => `/proc/${pid}/fd/${fd}`)
   const findRoot = () =>
     listHelpers()
       .flatMap(listDescriptors)

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { request } from 'node:https'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
@@ -362,6 +363,23 @@ test("a deployer cannot use another's exec, or a privileged one", async () => {
     assert.equal((await mallory.call(call)).status, 404)
   const privileged = await mallory.call('POST /containers/shop_trap.1/exec', { Cmd: ['id'], privileged: true })
   assertRefused(privileged, /privileged command/, 'exec')
+})
+
+test("a deployer's unfinished uploads leave room for the copies of others", async (t) => {
+  const options = { ...users.tls('mallory'), host: '127.0.0.1', port: await users.port(), method: 'PUT' }
+  const uploads = Array.from({ length: 40 }, () =>
+    request({ ...options, path: '/containers/shop_trap.1/archive?path=/' }),
+  )
+  t.after(() => uploads.map((upload) => upload.destroy()))
+  const statuses: unknown[] = []
+  for (const upload of uploads)
+    upload
+      .on('response', ({ statusCode }) => statuses.push(statusCode))
+      .on('error', () => undefined)
+      .write(Buffer.alloc(512))
+  await eventually('the refusals', () => Promise.resolve(statuses.length === 36))
+  assert.deepEqual(new Set(statuses), new Set([429]))
+  assert.equal((await host.api('HEAD', `/containers/${bank.container}/archive?path=/`)).status, 200)
 })
 
 test('a deployer cannot take the traffic of others with rules, ports, aliases or subnets', async () => {

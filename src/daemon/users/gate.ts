@@ -28,10 +28,14 @@ interface OpenRequest {
   readonly credential: UserCredential
   readonly user: StoredUser
   readonly onlyReads: boolean
+  /** Whether it is a `docker cp` of a user who is no admin. */
+  readonly isCopy: boolean
 }
 
 /** A user cannot take the connections of the others. */
 const MAX_REQUESTS_PER_USER = 200
+/** A node runs 32 copies at once, and an upload may stall for ever. */
+const MAX_COPIES_PER_USER = 4
 /** The largest config fits. */
 const MAX_JSON_BYTES = 2 << 20
 /** Each change goes to the Raft log, and pushes older entries of the user out of a full audit log. */
@@ -83,7 +87,8 @@ export class Gate {
       const advice = `that needs the role ${route.role}, and its role is ${roleOf(user)}`
       throw refusal(user, '', `call ${route.method} ${route.path}`, { advice })
     }
-    this.#track({ message, credential, user, onlyReads }, exchange.signal)
+    const isCopy = route.path === '/containers/{id}/archive' && !hasRole(user, 'admin')
+    this.#track({ message, credential, user, onlyReads, isCopy }, exchange.signal)
     if (hasRole(user, 'admin')) return route
     exchange.maxJsonBytes = MAX_JSON_BYTES
     if (route.method !== 'GET' && !this.#changes.take(user.id)) throw tooMany('too many changes; try again in a minute')
@@ -139,8 +144,10 @@ export class Gate {
   #track(request: OpenRequest, ended: AbortSignal): void {
     const { clock, directory } = this.#needs
     if (ended.aborted) return
-    if ([...this.#open].filter(({ user }) => user.id === request.user.id).length >= MAX_REQUESTS_PER_USER)
-      throw tooMany(`a user can have ${MAX_REQUESTS_PER_USER} open requests`)
+    const own = [...this.#open].filter(({ user }) => user.id === request.user.id)
+    if (own.length >= MAX_REQUESTS_PER_USER) throw tooMany(`a user can have ${MAX_REQUESTS_PER_USER} open requests`)
+    if (request.isCopy && own.filter(({ isCopy }) => isCopy).length >= MAX_COPIES_PER_USER)
+      throw tooMany(`a user can run ${MAX_COPIES_PER_USER} copies at once`)
     this.#open.add(request)
     ended.addEventListener('abort', () => this.#open.delete(request), { once: true })
     this.#timer ??= clock.every(CHECK_PERIOD_MS, () => {

@@ -1,5 +1,5 @@
 /** Prepares the jobs of `docker cp` for a container, and reports them as events. */
-import type { Readable } from 'node:stream'
+import { addAbortSignal, type Readable } from 'node:stream'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import { adaptOwners, runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
@@ -32,14 +32,14 @@ const seenFromInside = ({ uids, gids }: IdRanges): IdRanges => ({
 function createJob(
   context: EngineContext,
   { container, reference, path, signal }: Copy,
-  { view, mayHang, linkRules }: HeldView,
+  { view, mayHang, linkRules, signal: ended }: HeldView,
 ) {
   const hostIds = hostIdsOf(context, container)
   const owners = adaptOwners(chooseOwners(container, hostIds), mayHang)
   const ids = owners.kind === 'stack' ? seenFromInside(owners.ids) : hostIds
   return {
     request: { view, containerId: container.id, path, reference, ids, owners, linkRules },
-    options: { mayHang, clock: context.options.clock, signal },
+    options: { mayHang, clock: context.options.clock, signal: AbortSignal.any([ended, ...(signal ? [signal] : [])]) },
   }
 }
 
@@ -59,7 +59,7 @@ export async function getArchive(
   const { stat, archive } = await runFileJob('getArchive', request, options)
   context.events.container(copy.container, 'archive-path')
   const reading = acquired.move()
-  return { stat, archive: archive.once('close', () => reading.dispose()) }
+  return { stat, archive: addAbortSignal(held.signal, archive).once('close', () => reading.dispose()) }
 }
 
 /** @throws permission-denied `read-only` */

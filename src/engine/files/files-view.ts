@@ -1,10 +1,16 @@
 /** Finds a container's files for `docker cp`, as the container sees them. This also works while it is stopped. */
-import { closeSync, openSync } from 'node:fs'
+import { openSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, messageOf } from '../../shared/base/errors.ts'
 import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
-import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
+import {
+  closeLater,
+  OPEN_FOLDER,
+  RESOLVE_BENEATH,
+  RESOLVE_NO_SYMLINKS,
+  sharedPathOf,
+} from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import { chooseOwners, openMapping, type ContainerMapping } from '../user-namespaces.ts'
@@ -20,6 +26,8 @@ export interface HeldView extends Disposable {
   /** False if the path is read-only in the container. */
   readonly writable: boolean
   readonly linkRules: LinkRules | undefined
+  /** Aborts when the container ends, or is removed. */
+  readonly signal: AbortSignal
 }
 
 /**
@@ -38,30 +46,49 @@ export function holdView(context: EngineContext, container: Container, path: str
       .find((each) => clean === each.destination || clean.startsWith(`${each.destination}/`))
     const writable = mount ? mount.rw : !container.facts.hostConfig.ReadonlyRootfs
     using acquired = new DisposableStack()
+    const copy = container.copies.open()
+    // The last descriptor of a mount frees its files, which can take long or hang. So it is closed on another thread.
+    const descriptors: number[] = []
+    acquired.defer(() => void Promise.all(descriptors.map(closeLater)).then(copy.close))
+    const keep = (fd: number): string => {
+      descriptors.push(fd)
+      return sharedPathOf(fd)
+    }
     const found = container.running
-      ? runningView(container, clean, acquired)
-      : await stoppedView(context, container, { mount, path: clean }, acquired)
+      ? runningView(container, clean, keep)
+      : await stoppedView(context, container, { mount, path: clean, keep }, acquired)
+    const linkRules = linkRulesOf(container, found.view)
     const held = acquired.move()
-    return { ...found, writable, linkRules: linkRulesOf(container, found.view), [Symbol.dispose]: () => held.dispose() }
+    return { ...found, writable, linkRules, signal: copy.signal, [Symbol.dispose]: () => held.dispose() }
   })
 }
 
-function linkRulesOf({ mounts, facts: { hostConfig } }: Container, view: FilesView): LinkRules | undefined {
-  if (!mounts.some(({ kind }) => kind === 'bind' || kind === 'volume')) return undefined
+function hasCapability({ facts: { hostConfig } }: Container, capability: string): boolean {
   const requested = { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] }
+  return planCapabilities(requested, ALL_CAPABILITIES).includes(capability)
+}
+
+function linkRulesOf(container: Container, view: FilesView): LinkRules | undefined {
+  const { mounts } = container
+  if (!mounts.some(({ kind }) => kind === 'bind' || kind === 'volume')) return undefined
   const inner = mounts.map(({ destination }) => posix.relative(view.base, destination))
   return {
     isRootfs: view.base === '/',
-    rootOverrides: planCapabilities(requested, ALL_CAPABILITIES).includes('CAP_DAC_OVERRIDE'),
+    rootOverrides: hasCapability(container, 'CAP_DAC_OVERRIDE'),
     covered: view.isOfProcess ? [] : inner.map((path) => `/${path}`),
   }
 }
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
 
-function runningView(container: Container, path: string, acquired: DisposableStack): Found {
+/** Keeps a descriptor open for the view. Returns its path in /proc, which still works after the folder is unmounted. */
+type Keep = (fd: number) => string
+
+function runningView(container: Container, path: string, keep: Keep): Found {
   using running = new RunningRoot(container)
-  const root = sharedPathOf(acquired.adopt(running.openInert(), closeSync))
+  // Such a container can make mounts that a copy would leave out. It can reach the host's devices anyway.
+  const mayMount = hasCapability(container, 'CAP_SYS_ADMIN')
+  const root = keep(mayMount ? openSync(running.path, OPEN_FOLDER) : running.openInert())
   return { view: { root, isOfProcess: true, base: '/', path }, mayHang: running.mayHang() }
 }
 
@@ -69,21 +96,20 @@ function runningView(container: Container, path: string, acquired: DisposableSta
 async function stoppedView(
   context: EngineContext,
   container: Container,
-  { mount, path }: { readonly mount: MountRecord | undefined; readonly path: string },
+  { mount, path, keep }: { readonly mount: MountRecord | undefined; readonly path: string; readonly keep: Keep },
   acquired: DisposableStack,
 ): Promise<Found> {
   container.views += 1
   acquired.defer(() => releaseView(context, container))
-  // Opens a folder and returns its descriptor's path in /proc, which still works after the folder is unmounted.
-  const keep = (folder: string): string => sharedPathOf(acquired.adopt(openSync(folder, OPEN_FOLDER), closeSync))
+  const open = (folder: string): string => keep(openSync(folder, OPEN_FOLDER))
   if (mount === undefined || mount.kind === 'tmpfs')
-    return { view: { root: keep(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
+    return { view: { root: open(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
   const { imageId, subpath, destination: base } = mount
   const part = { subpath, resolve: RESOLVE_BENEATH, base, path: posix.join('/', path.slice(base.length)) }
   const mapping = acquired.use(await openMapping(context, container))
   if (imageId !== undefined) {
     const image = { containerId: container.id, imageId, place: mapping.layers }
-    return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }
+    return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, open) }, mayHang: false }
   }
   const root = await mountSource(context, container, mount, mapping)
   const found = mount.kind === 'bind' ? await findHostSource(context, container, root, mount) : undefined

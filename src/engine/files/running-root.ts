@@ -16,12 +16,10 @@ import type { EngineContext } from '../context.ts'
 export class RunningRoot implements Disposable {
   readonly fd: number
   readonly #container: Container
-  readonly #pid: number
 
   /** @throws conflict `container-not-running` */
   constructor(container: Container) {
     this.#container = container
-    this.#pid = container.progress.process?.pid ?? 0
     this.fd = this.#open('root', OPEN_FOLDER)
   }
 
@@ -36,12 +34,12 @@ export class RunningRoot implements Disposable {
   /**
    * Returns whether a system call below the root may hang. It also checks the sources on the host, because the mount
    * table of a process shows nothing outside its root.
+   *
+   * @throws conflict `container-not-running`
    */
   mayHang(): boolean {
-    return (
-      hasRemoteMount(this.#pid) ||
-      this.#container.mounts.some(({ source }) => source.startsWith('/') && mayHang(source))
-    )
+    const hasRemote = this.#ask(hasRemoteMount)
+    return hasRemote || this.#container.mounts.some(({ source }) => source.startsWith('/') && mayHang(source))
   }
 
   /**
@@ -60,23 +58,27 @@ export class RunningRoot implements Disposable {
 
   /** Opens an entry of the first process in /proc. */
   #open(entry: string, flags: number): number {
-    const {
-      id,
-      progress: { process },
-    } = this.#container
-    const ended = (cause?: unknown): Error =>
-      conflict('container-not-running', `container ${id} is not running`, { cause })
-    if (process === undefined) throw ended()
-    let fd: number
-    try {
-      fd = openSync(`/proc/${process.pid}/${entry}`, flags)
-    } catch (cause) {
-      throw ended(cause)
-    }
+    const fd = this.#ask((pid) => openSync(`/proc/${pid}/${entry}`, flags))
     // The pid may belong to another process now.
-    if (isAlive(process)) return fd
+    const { process } = this.#container.progress
+    if (process !== undefined && isAlive(process)) return fd
     closeSync(fd)
-    throw ended()
+    throw this.#notRunning()
+  }
+
+  /** Reads from /proc, where the process may disappear at any time. */
+  #ask<T>(read: (pid: number) => T): T {
+    const { process } = this.#container.progress
+    if (process === undefined) throw this.#notRunning()
+    try {
+      return read(process.pid)
+    } catch (cause) {
+      throw this.#notRunning(cause)
+    }
+  }
+
+  #notRunning(cause?: unknown): Error {
+    return conflict('container-not-running', `container ${this.#container.id} is not running`, { cause })
   }
 
   [Symbol.dispose](): void {

@@ -51,6 +51,7 @@ export class Eraser {
     // After a power failure, the next start completes the removal, and does not run the container on what is left of it.
     await syncRecord(this.#context, container)
     await this.#forwarding.finish(container.id)
+    await container.copies.end(services.clock)
     for (const id of snapshotIdsOf(container.id, container.mounts)) await services.snapshots.remove(id)
     releaseVolumes(services.volumes, container.id, container.mounts)
     if (options.volumes) await this.#removeAnonymousVolumes(container)

@@ -29,6 +29,7 @@ export async function releaseRun(
   commandsEnded: () => Promise<void>,
 ): Promise<void> {
   const { options, cgroups } = context
+  await container.copies.end(options.clock)
   const id = container.id
   const bundle = bundleFolder(context, id)
   // The network takes longest, so its thread starts first. This thread then releases cgroups and mounts, while libuv's

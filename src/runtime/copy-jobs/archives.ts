@@ -209,6 +209,16 @@ export async function putArchive(
       owner: (source) => (ids ? ownerOnHost(fitOwner(owner ?? source, ids), ids) : (owner ?? source)),
     })
   } catch (error) {
+    if (
+      error instanceof Error &&
+      'syscall' in error &&
+      error.syscall === 'mknod' &&
+      systemErrorCode(error) !== 'ENOSPC'
+    )
+      throw invalidArgument('device-refused', `cannot copy a device file to ${path}: the kernel refuses it there`, {
+        cause: error,
+        hint: 'leave the device out',
+      })
     // That happens in a folder whose owner has no id there, and to the host's root in a tmpfs of the namespace.
     if (ids && systemErrorCode(error) === 'EOVERFLOW')
       throw invalidArgument(

@@ -3,7 +3,7 @@ import { addAbortListener } from 'node:events'
 import { closeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
-import pLimit, { type LimitFunction } from 'p-limit'
+import pLimit from 'p-limit'
 import { drained } from '../../shared/base/streams.ts'
 import { openAlone, type FileOwners } from '../confined/index.ts'
 import { decompress } from '../layers/compression.ts'
@@ -27,10 +27,6 @@ const SLOTS = {
   unpackIntoImage: buildSlots,
   copyFolder: pLimit(8),
 }
-/** The slow uploads of one stack's deployers must leave slots to others. */
-const MAX_JOBS_PER_STACK = 8
-/** By the first id of the stack's range. A node has 768 ranges. */
-const stackSlots = new Map<number, LimitFunction>()
 const QUEUED_BYTES = 2 << 20
 
 export interface CopyJobOptions {
@@ -58,16 +54,13 @@ export function runCopyJob<Name extends CopyJobName>(
   // The upload may fail before the job reads it. `decompress` then finds the error in the stream.
   options.upload?.on('error', () => undefined)
   const job = new CopyJob(options)
-  const run = (): Promise<void> => SLOTS[name](() => job.run(name, request))
-  const { owners } = options
-  void (SLOTS[name] === clientSlots && owners.kind === 'stack' ? slotsOfStack(owners.ids.uids.first)(run) : run())
+  const { signal } = options
+  const whileQueued = signal && addAbortListener(signal, () => job.result.reject(signal.reason))
+  void SLOTS[name](() => {
+    whileQueued?.[Symbol.dispose]()
+    return job.run(name, request)
+  })
   return job.result.promise as Promise<CopyJobResult<Name>>
-}
-
-function slotsOfStack(firstId: number): LimitFunction {
-  const slots = stackSlots.get(firstId) ?? pLimit(MAX_JOBS_PER_STACK)
-  stackSlots.set(firstId, slots)
-  return slots
 }
 
 class CopyJob {

@@ -4,7 +4,7 @@
  * `extract` is only safe for folders that no other process writes to. With it, `docker cp` would need a second copy and
  * write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
  */
-import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
+import { closeSync, constants, fstatSync, lchownSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../../shared/base/allowance.ts'
@@ -96,6 +96,8 @@ function estimateBytes({ attributes, sparse }: TarDetails): number {
 class EntryWriter {
   readonly #options: ExtractIntoOptions
   readonly #folders: TargetFolders<Attributes>
+  /** Owns each entry until it is complete. Otherwise an interrupted copy would leave files of the helper's user. */
+  readonly #root: Owner
   #file: { readonly fd: number; readonly writer: FileWriter; readonly attributes: Attributes } | undefined
   #steps = 0
   readonly #memory = new Allowance(MAX_FOLDER_BYTES, () =>
@@ -104,7 +106,8 @@ class EntryWriter {
 
   constructor(openPath: (path: string) => number, path: string, options: ExtractIntoOptions) {
     this.#options = options
-    this.#folders = new TargetFolders(openPath, path, options.owner({ uid: 0, gid: 0 }))
+    this.#root = options.owner({ uid: 0, gid: 0 })
+    this.#folders = new TargetFolders(openPath, path, this.#root)
   }
 
   async begin(header: TarHeader): Promise<void> {
@@ -163,7 +166,11 @@ class EntryWriter {
     const present = lstatSync(within(this.#folders.open(parents), name), { throwIfNoEntry: false })
     if (present?.isDirectory() === false && this.#options.noOverwriteDirNonDir)
       throw invalidArgument('overwrite-refused', `cannot overwrite non-directory "${toText(name)}" with directory`)
-    if (present?.isDirectory() !== true) mkdirSync(await this.#clear(parents, name), 0o700)
+    if (present?.isDirectory() !== true) {
+      const target = await this.#clear(parents, name)
+      mkdirSync(target, 0o700)
+      lchownSync(target, this.#root.uid, this.#root.gid)
+    }
     const attributes = attributesOf(header)
     this.#memory.spend(header.path.length + estimateBytes(attributes.details))
     this.#folders.list(name, attributes)
@@ -189,6 +196,7 @@ class EntryWriter {
     if (header.type === 'file') {
       const fd = openSync(target, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
       this.#file = { fd, writer: new FileWriter(fd), attributes }
+      ON_FILE.chown(fd, this.#root.uid, this.#root.gid)
       return
     }
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]

@@ -15,7 +15,7 @@ export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, 
 export { FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, resolveInRoot, type Trail } from './links.ts'
 export { ENTRIES_AT_ONCE, readEntries, toBytes, toText, within } from './names.ts'
-export { freeLater, removeEntry, removeWhere } from './remove.ts'
+export { closeLater, freeLater, removeEntry, removeWhere } from './remove.ts'
 export {
   attributeNames,
   getAttribute,

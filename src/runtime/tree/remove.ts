@@ -143,5 +143,10 @@ export function freeLater(path: string, drop: () => void): Promise<void> {
     closeSync(fd)
     throw error
   }
+  return closeLater(fd)
+}
+
+/** Closes a descriptor off the main thread. Never rejects. */
+export function closeLater(fd: number): Promise<void> {
   return closings(() => promisify(close)(fd)).catch(() => undefined)
 }
