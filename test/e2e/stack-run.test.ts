@@ -74,7 +74,7 @@ test("a command has the service's settings, separate streams and its exit status
   const script = 'echo $WORD $MORE; cat seed; wget -qO- web/file; echo bad >&2; exit 7'
   const result = await users.try('dev', `essaim stack run -e MORE={{more}} -w /data shop web sh -c '${script}'`)
   assert.deepEqual(result, { status: 7, stdout: 'one {{more}}\nseed\nuploaded\n', stderr: 'bad\n' })
-  assert.equal((await users.try('dev', 'essaim stack run --entrypoint nothing shop web')).status, 127)
+  assert.equal((await users.try('dev', 'essaim stack run --rm -it --entrypoint nothing shop web')).status, 127)
 })
 
 test('pipes carry every byte, also to a slow reader', async () => {

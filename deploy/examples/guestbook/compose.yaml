@@ -17,6 +17,8 @@ services:
       labels:
         traefik.http.routers.guestbook.rule: Host(`guestbook.example.org`)
         traefik.http.services.guestbook.loadbalancer.server.port: 8000
+        # The base image declares this volume, but only the database uses it.
+        essaim.backup.exclude: /var/lib/postgresql/data
 
   migrate:
     <<: *application

@@ -281,7 +281,10 @@ async function checkUnknownImage(
     return `${problem} a manager; check its name, or load it on each node`
   const advice =
     'for a private image, log in and add --with-registry-auth; if only workers reach the registry, add --resolve-image never'
-  throw failedPrecondition('image-unavailable', `${problem} any node; check its name; ${advice}`)
+  throw failedPrecondition(
+    'image-unavailable',
+    `${problem} any node; check its name, and that the managers reach the registry; ${advice}`,
+  )
 }
 
 const imageOf = (spec: ServiceSpec | undefined): string => imagesIn(spec?.task)[0] ?? ''

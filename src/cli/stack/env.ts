@@ -29,7 +29,7 @@ async function update(cli: Cli, id: string, body: StackVariablesUpdate, options:
   const keys = Object.keys(body.Set ?? {})
   cli.stdout.write(toLines([...keys, ...(body.Remove ?? [])]))
   if (options['apply'] === true) {
-    cli.stderr.write('The change is stored, and stays so if it cannot be applied now.\n')
+    cli.stderr.write('The change is stored. Applying it now.\n')
     return await applyVariables(cli, stackOfVariables(id), options)
   }
   // The change is made, so a failure of this question is no failure of the command.

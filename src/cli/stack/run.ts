@@ -28,6 +28,8 @@ export const stackRunCommand: CommandSpec = {
   options: [
     { flags: '--entrypoint <string>', help: 'Override the entrypoint' },
     { flags: '-e, --env <list>', list: true, help: 'Set environment variables' },
+    { flags: '-i, --interactive', hidden: true, help: 'Has no effect: the input is always passed on' },
+    { flags: '-t, --tty', hidden: true, help: 'Has no effect: a terminal is used if there is one' },
     { flags: '-T, --no-tty', help: 'Use pipes, also at a terminal' },
     { flags: '--rm', hidden: true, help: 'Has no effect: the container is always removed' },
     { flags: '-u, --user <string>', help: 'User name or UID (<name|uid>[:<group|gid>])' },

@@ -14,7 +14,7 @@ const EXIT_MEANINGS: Readonly<Record<number, string>> = {
 
 /** The errors of these causes quote a spec or another program, and so may contain a password. */
 const FIXED_SENTENCES: Readonly<Partial<Record<TaskCause['code'], string>>> = {
-  'no-address': 'it gets no address or port',
+  'no-address': 'it waits for an address or a port',
   'no-such-image': 'its image cannot be fetched',
   'cannot-run-command': 'its command cannot be run',
   'disk-full': 'its node has no space left',

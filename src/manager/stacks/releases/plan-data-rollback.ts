@@ -84,7 +84,9 @@ function describeEarlierAttempts(view: ReadView, target: Release, code: Release)
   const failed = listLaterReleases(view, code).filter(({ number }) => number <= target.number)
   const runs = failed.flatMap((release) => listMigrationRuns(view, release))
   if (runs.length === 0) return []
-  return [...runs.map(describeLeftRun), `"essaim stack rollback --data ${code.stack} ${code.number}" goes further back`]
+  const command = `essaim stack rollback --data ${code.stack} ${code.number}`
+  const advice = `only if that has done damage too: "${command}" goes further back, and also drops all that was written since`
+  return [...runs.map(describeLeftRun), advice]
 }
 
 /** Each volume returns to the point of the first release after `target` that has changed it. */
