@@ -23,6 +23,8 @@ const climbing = '../'.repeat(16) + outside.slice(1)
 const HOLE = JSON.stringify({ source: outside, target: outside, writable: true })
 const WITH_HOLE: readonly Edit[] = [
   ['runtime/userns/kernel.ts', 'maybeCloneMount', 'return undefined'],
+  // With its own ids, COPY would have no rights in the hole.
+  ['engine/user-namespaces.ts', 'probeSandbox', 'return undefined'],
   ['runtime/confined/launcher.ts', 'prepareSandbox', `arguments[0].mounts = [...(arguments[0].mounts ?? []), ${HOLE}]`],
 ]
 
