@@ -233,7 +233,7 @@ export function parseRestartPolicy(text: string): Json {
 
 /**
  * Converts `host:ip` and `host=ip` to `host:ip`.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function extraHost(text: string): string {
   const found = /^([^:=]+)[:=](.+)$/.exec(text)

@@ -81,7 +81,7 @@ function parseCount(text: string, value: string): number {
 
 /**
  * Parses `all`, `2`, `device=0` or `"device=0,1",capabilities=utility`.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function parseGpus(text: string): DeviceRequest {
   const request: DeviceRequest = { Driver: '', Count: 0, DeviceIDs: null, Capabilities: [['gpu']], Options: {} }

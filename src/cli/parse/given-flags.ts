@@ -32,7 +32,7 @@ export class Flags {
     return Array.isArray(value) ? (value as readonly string[]) : undefined
   }
 
-  /** @throws invalid-argument `flag` */
+  /** @throws invalid-argument `flag-value` */
   integer(name: string): number | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined
@@ -40,7 +40,7 @@ export class Flags {
     return Number(text)
   }
 
-  /** @throws invalid-argument `flag` */
+  /** @throws invalid-argument `flag-value` */
   decimal(name: string): number | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined

@@ -74,7 +74,7 @@ const ALIASES: Readonly<Record<string, string>> = {
  * Parses a mount.
  *
  * @param option name of the flag, for errors
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function parseMount(text: string, option = 'mount'): MountSpec {
   const draft: Draft = { type: 'volume', bind: {}, volume: {}, tmpfs: {}, image: {} }

@@ -12,7 +12,7 @@ export interface FileReference {
  */
 const DEFAULT_MODE = 0o444
 
-/** @throws invalid-argument `flag` */
+/** @throws invalid-argument `flag-value` */
 export function parseFileReference(flag: 'secret' | 'config', text: string): FileReference {
   let source = ''
   let name = ''
@@ -40,7 +40,7 @@ export interface NetworkReference {
   readonly DriverOpts?: Readonly<Record<string, string>>
 }
 
-/** @throws invalid-argument `flag` */
+/** @throws invalid-argument `flag-value` */
 export function parseServiceNetwork(text: string): NetworkReference {
   if (!text.includes('=')) return { Target: text }
   let target = ''
@@ -64,7 +64,7 @@ export function parseServiceNetwork(text: string): NetworkReference {
 
 /**
  * Parses a generic resource `NAME=VALUE`. A number is an amount, and any other value is the name of one resource.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function parseGenericResource(text: string): Record<string, unknown> {
   const [kind = '', value = ''] = text.split(/=(.*)/s)
@@ -75,7 +75,7 @@ export function parseGenericResource(text: string): Record<string, unknown> {
     : { NamedResourceSpec: { Kind: kind, Value: value } }
 }
 
-/** @throws invalid-argument `flag` */
+/** @throws invalid-argument `flag-value` */
 export function parseUlimit(text: string): { Name: string; Soft: number; Hard: number } {
   const found = /^(\w+)=(-?\d+)(?::(-?\d+))?$/.exec(text)
   if (found?.[1] === undefined) throw flagError('ulimit', text, `invalid ulimit argument: ${text}`)

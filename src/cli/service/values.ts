@@ -37,7 +37,7 @@ export function withoutHost(lines: readonly string[], text: string): readonly st
 
 /**
  * Returns the fields of a health check that the flags set. An empty command selects the command of the image.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag`, `flag-value`
  */
 export function parseHealth(flags: Flags): Json | undefined {
   const test = flags.text('health-cmd')
@@ -146,7 +146,7 @@ export function parseCredentialSpec(text: string): Json {
   return { [found[1]]: text.slice(found[0].length) }
 }
 
-/** @throws invalid-argument `flag` */
+/** @throws invalid-argument `flag-value` */
 export function checkEnv(flags: Flags, name: string): void {
   const bad = (flags.list(name) ?? []).find((entry) => entry === '' || entry.startsWith('='))
   if (bad !== undefined) throw flagError(name, bad, `invalid environment variable: ${bad}`)

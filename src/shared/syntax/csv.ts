@@ -29,12 +29,12 @@ export function csvFields(text: string): readonly (readonly [key: string, value:
 }
 
 export function flagError(flag: string, text: string, why: string): Error {
-  return invalidArgument('flag', `invalid argument ${JSON.stringify(text)} for "--${flag}" flag: ${why}`)
+  return invalidArgument('flag-value', `invalid argument ${JSON.stringify(text)} for "--${flag}" flag: ${why}`)
 }
 
 /**
  * Parses a boolean field: `readonly`, `readonly=true` or `readonly=0`.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function csvBool(flag: string, text: string, key: string, value: string | undefined): boolean {
   if (value === undefined || ['true', '1', 't'].includes(value.toLowerCase())) return true

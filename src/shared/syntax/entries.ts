@@ -24,7 +24,7 @@ export function envEntry(entry: string, env: Variables): readonly string[] {
 
 /**
  * Converts `host:1.2.3.4` or `host=1.2.3.4` to `1.2.3.4 host`, the format of /etc/hosts.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function hostEntry(entry: string): string {
   const found = /^([^:=]+)[:=](.+)$/.exec(entry)

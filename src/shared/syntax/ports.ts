@@ -28,7 +28,7 @@ function portNumber(flag: string, text: string, value: string): number {
  * entries.
  *
  * @param option name of the flag, for errors
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function parseServicePort(text: string, option = 'publish'): readonly PortConfigObject[] {
   return text.includes('=') ? [parseLong(text)] : parseShort(text, option)
@@ -100,7 +100,7 @@ export interface ContainerPorts {
 
 /**
  * Parses `-p` of containers: `[[ip:]host:]container[/protocol]`, with ranges on both sides.
- * @throws invalid-argument `port`, `flag`
+ * @throws invalid-argument `port`, `flag-value`
  */
 export function parseContainerPorts(published: readonly string[], exposed: readonly string[]): ContainerPorts {
   const ports: ContainerPorts = { ExposedPorts: {}, PortBindings: {} }
@@ -138,7 +138,7 @@ function addPublished(ports: ContainerPorts, text: string): void {
 
 /**
  * Converts the long form `published=8080,target=80,protocol=udp` to the short form. Returns other texts unchanged.
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function publishedShort(text: string): string {
   if (!text.includes('=')) return text

@@ -5,7 +5,7 @@ import { flagError } from './csv.ts'
  * Splits a text into words.
  *
  * @param flag name of the flag, for errors
- * @throws invalid-argument `flag`
+ * @throws invalid-argument `flag-value`
  */
 export function splitWords(text: string, flag: string): readonly string[] {
   const words: string[] = []

@@ -4,7 +4,7 @@ import { before, test } from 'node:test'
 import { loadGroups, type Specs } from '../../../src/cli/groups.ts'
 import { toFlag } from '../../../src/cli/flags/index.ts'
 import { formatHelp, locate } from '../../../src/cli/flags/locate.ts'
-import { DOCKER, dockerIsMissing, run } from './command-line.ts'
+import { DOCKER, dockerIsMissing, makeClients, run } from './command-line.ts'
 
 /** Commands that need client plugins, content trust or checkpoints, which are not supported. */
 const WITHOUT = new Set(['buildx', 'checkpoint', 'compose', 'manifest', 'trust', 'volume update'])
@@ -116,5 +116,15 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
       )
       for (const [long, flag] of left) assert.deepEqual(mine.get(long), flag, `--${long}`)
     })
+  }
+})
+
+test('an invalid value of a flag ends with status 125 and the usage, whichever parser finds it', async (t) => {
+  const clients = await makeClients((folder) => `${folder}/none.sock`)
+  t.after(() => clients.remove())
+  for (const flag of ['--cpus', '--memory', '--mount']) {
+    const { status, stderr } = await clients.essaim(['run', flag, 'x', 'demo:1'])
+    assert.equal(status, 125, stderr)
+    assert.match(stderr, /^invalid argument "x" for .*\n\nUsage:/)
   }
 })
