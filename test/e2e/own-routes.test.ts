@@ -117,13 +117,19 @@ testRoutes('releases', async () => {
     essaim stack deploy --detach=false -c compose.yaml shop
     essaim stack env set shop WORD=two
     essaim stack deploy --detach=false -c compose.yaml shop
-    essaim stack rollback --dry-run --old-variables shop
-    essaim stack env apply --dry-run shop
+    essaim stack rollback --dry-run shop
     essaim stack history shop
     essaim service history shop_web
     essaim stack ls`)
   await client.call('GET /stacks/{name}/releases/{number}/content', { params: { name: 'shop', number: 1 } })
-  await run('essaim stack contain shop\nessaim stack contain --show shop', PRODUCT)
+  // The previous release does not have these commands.
+  await run(
+    `essaim stack rollback --dry-run --old-variables shop
+    essaim stack env apply --dry-run shop
+    essaim stack contain shop
+    essaim stack contain --show shop`,
+    PRODUCT,
+  )
   const body = { Service: 'web', Cmd: ['true'] }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
   await client.call('POST /runs/{id}/start', { params: { id: ID } })
