@@ -116,6 +116,7 @@ testRoutes('releases', async () => {
     essaim stack env set shop WORD=one
     essaim stack deploy --detach=false -c compose.yaml shop
     essaim stack env set shop WORD=two
+    echo ' # A rollback keeps the variables, so it needs another change.' >>dynamic.yml
     essaim stack deploy --detach=false -c compose.yaml shop
     essaim stack rollback --dry-run shop
     essaim stack history shop
