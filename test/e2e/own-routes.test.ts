@@ -123,9 +123,11 @@ testRoutes('releases', async () => {
     essaim service history shop_web
     essaim stack ls`)
   await client.call('GET /stacks/{name}/releases/{number}/content', { params: { name: 'shop', number: 1 } })
-  // The previous release does not have these commands.
+  // The previous release does not have these commands, and does not record where variables are used.
   await run(
-    `essaim stack rollback --dry-run --old-variables shop
+    `essaim stack env set shop WORD=three
+    essaim stack deploy --detach=false -c compose.yaml shop
+    essaim stack rollback --dry-run --old-variables shop
     essaim stack env apply --dry-run shop
     essaim stack contain shop
     essaim stack contain --show shop`,
