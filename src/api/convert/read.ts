@@ -109,6 +109,8 @@ function readObject(node: Node, value: unknown, path: string, version: number): 
     if (child.node.field.refused !== undefined) refuse(child.node.field.refused, childPath, item)
     else result[child.name] = readValue(child.node, child.node.field.kind, item, childPath, version)
   }
+  for (const { name, node: child } of node.children.values())
+    if (child.field?.absent !== undefined) result[name] ??= child.field.absent
   return result
 }
 
@@ -118,6 +120,12 @@ function readValue(node: Node, kind: FieldKind, value: unknown, path: string, ve
       return readObject(node, value, path, version)
     case 'objects':
       return readList(value, path).map((item, index) => readObject(node, item, `${path}[${index}]`, version))
+    case 'named objects':
+      return readNamed(value, path, (item, itemPath) => readObject(node, item ?? {}, itemPath, version))
+    case 'named lists':
+      return readNamed(value, path, (item, itemPath) =>
+        item === null ? null : readValue(node, 'objects', item, itemPath, version),
+      )
     case 'labels':
       return readLabels(value, path)
     case 'texts':
@@ -141,6 +149,11 @@ function readValue(node: Node, kind: FieldKind, value: unknown, path: string, ve
       if (typeof value !== 'number') throw wrongType(path, 'a number')
       return value
   }
+}
+
+function readNamed(value: unknown, path: string, readItem: (item: unknown, path: string) => unknown): Values {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrongType(path, 'an object')
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, readItem(item, `${path}[${key}]`)]))
 }
 
 function readLabels(value: unknown, path: string): Readonly<Record<string, string>> {

@@ -5,7 +5,7 @@
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/create/fields.ts'
 import { DEVICE_LIMITS, CHANGEABLE_LIMITS } from '../../engine/create/update.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../../shared/api-types/field.ts'
-import { DEVICE_REQUEST } from '../../shared/service-spec/task.ts'
+import { PARTS, withInnerFields } from './container-parts.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 
@@ -89,38 +89,16 @@ const TEXTS: readonly string[] = [
 ]
 const COMMANDS: readonly string[] = ['Cmd', 'Entrypoint', 'Shell']
 const LABELS: readonly string[] = ['Labels', 'StorageOpt', 'Tmpfs', 'Sysctls', 'Annotations']
-const OBJECTS: readonly string[] = [
-  'Mounts',
-  'Ulimits',
-  'Devices',
-  'BlkioWeightDevice',
-  'BlkioDeviceReadBps',
-  'BlkioDeviceWriteBps',
-  'BlkioDeviceReadIOps',
-  'BlkioDeviceWriteIOps',
-]
-/** Fields with an inner structure that the engine reads. */
-const NESTED: readonly string[] = [
-  'ExposedPorts',
-  'Volumes',
-  'HostConfig',
-  'NetworkingConfig',
-  'Healthcheck',
-  'LogConfig',
-  'PortBindings',
-  'RestartPolicy',
-]
 
 function kindOf(name: string): FieldKind {
   if (name === 'HostConfig') return 'object'
-  if (name === 'DeviceRequests') return 'objects'
   if (name === 'ConsoleSize') return 'integers'
   if (INTEGERS.includes(name)) return 'integer'
   if (FLAGS.includes(name)) return 'flag'
   if (TEXTS.includes(name)) return 'texts'
   if (COMMANDS.includes(name)) return 'command'
   if (LABELS.includes(name)) return 'labels'
-  return OBJECTS.includes(name) || NESTED.includes(name) ? 'any' : 'text'
+  return PARTS[name]?.kind ?? 'text'
 }
 
 /**
@@ -139,8 +117,7 @@ function fieldOf(prefix: string, name: string, rule: FieldRule): Field {
 export const CONTAINER_CREATE_FIELDS: readonly Field[] = [
   ...Object.entries(CONFIG_FIELDS).map(([name, rule]) => fieldOf('', name, rule)),
   ...Object.entries(HOST_CONFIG_FIELDS).map(([name, rule]) => fieldOf('HostConfig.', name, rule)),
-  ...DEVICE_REQUEST.fields.map((field) => ({ ...field, path: `HostConfig.DeviceRequests[].${field.path}` })),
-]
+].flatMap(withInnerFields)
 
 const UPDATE = 'test/integration/engine/containers.test.ts: limits are written to the cgroups, and update changes them'
 /** Limits that an update can change. The engine refuses the others when they are set. */
@@ -149,14 +126,16 @@ const RESOURCES = Object.keys(HOST_CONFIG_FIELDS)
   .slice(0, Object.keys(HOST_CONFIG_FIELDS).indexOf('Binds'))
   .filter((name) => name !== 'Init')
 
-export const CONTAINER_UPDATE_FIELDS: readonly Field[] = [...RESOURCES, 'RestartPolicy'].map((name) => ({
-  path: name,
-  kind: kindOf(name),
-  effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused: can only be set when the container is created',
-  test: UPDATE,
-  ...(DEVICE_LIMITS.some((each) => each === name) && {
-    since: 55,
-    effect: 'replaces these limits of block devices',
-    test: 'test/integration/daemon/api-versions.test.ts: limits of block devices',
+export const CONTAINER_UPDATE_FIELDS: readonly Field[] = [...RESOURCES, 'RestartPolicy'].flatMap((name) =>
+  withInnerFields({
+    path: name,
+    kind: kindOf(name),
+    effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused: can only be set when the container is created',
+    test: UPDATE,
+    ...(DEVICE_LIMITS.some((each) => each === name) && {
+      since: 55,
+      effect: 'replaces these limits of block devices',
+      test: 'test/integration/daemon/api-versions.test.ts: limits of block devices',
+    }),
   }),
-}))
+)

@@ -36,7 +36,8 @@ export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Labels', 'labels', 'labels of the network'],
 ])
 
-const ENDPOINT = fieldsUnder('EndpointConfig', [
+/** The settings of a container's endpoint, for connecting it and for creating it. */
+export const ENDPOINT_FIELDS = fieldsUnder('', [
   ['IPAMConfig', 'object', 'requested addresses'],
   ['IPAMConfig.IPv4Address', 'text', 'address of the container'],
   ['IPAMConfig.IPv6Address', 'text', 'IPv6 address of the container', { test: IPV6 }],
@@ -67,7 +68,7 @@ export const NETWORK_CONNECT_FIELDS: readonly Field[] = [
     ['Container', 'text', 'id or name of the container'],
     ['EndpointConfig', 'object', 'settings of the endpoint'],
   ]),
-  ...ENDPOINT,
+  ...ENDPOINT_FIELDS.map((field) => ({ ...field, path: `EndpointConfig.${field.path}` })),
 ]
 
 export const NETWORK_DISCONNECT_FIELDS: readonly Field[] = fieldsUnder('', [

@@ -14,6 +14,10 @@ export type FieldKind =
   | 'labels'
   | 'object'
   | 'objects'
+  /** An object with any keys, whose values are objects. */
+  | 'named objects'
+  /** An object with any keys, whose values are lists of objects. */
+  | 'named lists'
   /** A string or a list of strings, as used for commands. */
   | 'command'
   /** Any JSON value. The code that uses it checks it. */
@@ -35,6 +39,8 @@ export interface Field {
    * value.
    */
   readonly own?: true
+  /** The value of the field if its object lacks it. It is Go's zero value, for fields that the code requires. */
+  readonly absent?: '' | 0
   /** Why the field is refused when it is set. */
   readonly refused?: string
   /** The test that checks the field's effect, as `file: name of the test`. Defaults to the table's test. */
@@ -47,7 +53,7 @@ export type FieldLine = readonly [
   path: string,
   kind: FieldKind,
   effect: string,
-  more?: Pick<Field, 'since' | 'own' | 'refused' | 'test'>,
+  more?: Pick<Field, 'since' | 'own' | 'absent' | 'refused' | 'test'>,
 ]
 
 /** Returns fields with `prefix` before their paths. */

@@ -79,6 +79,17 @@ describe('reading', () => {
     ['a text where a list is expected', { Env: 'A=b' }, 'invalid JSON: Env must be a list'],
     ['a list for an object', { HostConfig: [] }, 'invalid JSON: HostConfig must be an object'],
     ['a flag as a text', { Tty: 'true' }, 'invalid JSON: Tty must be a boolean'],
+    ['a number for a health check', { Healthcheck: { Test: -1 } }, 'invalid JSON: Healthcheck.Test must be a list'],
+    [
+      'a number for a published port',
+      { HostConfig: { PortBindings: { '80/tcp': [{ HostPort: 80 }] } } },
+      'invalid JSON: HostConfig.PortBindings[80/tcp][0].HostPort must be a string',
+    ],
+    [
+      'a text for the aliases in a network',
+      { NetworkingConfig: { EndpointsConfig: { back: { Aliases: 'db' } } } },
+      'invalid JSON: NetworkingConfig.EndpointsConfig[back].Aliases must be a list',
+    ],
   ] as const) {
     test(`${sentence} is refused`, () => {
       assert.throws(() => readFields('POST /containers/create', body, 50), { message: words })
@@ -93,6 +104,18 @@ describe('reading', () => {
       ),
       { Image: 'x', Cmd: ['run'], HostConfig: { Memory: 5 } },
     )
+  })
+  test('every field of a container has a type that is checked', () => {
+    const { fields: create } = REQUESTS['POST /containers/create']
+    const { fields: update } = REQUESTS['POST /containers/{id}/update']
+    const unchecked = [...create, ...update].filter(({ kind }) => kind === 'any')
+    assert.deepEqual(unchecked, [])
+  })
+  test('a limit that lacks fields has zero values, as in Go', () => {
+    const sent = { HostConfig: { Ulimits: [{ Name: 'core', Soft: null }], BlkioDeviceReadBps: [{}] } }
+    assert.deepEqual(readFields('POST /containers/create', sent, 50), {
+      HostConfig: { Ulimits: [{ Name: 'core', Soft: 0, Hard: 0 }], BlkioDeviceReadBps: [{ Path: '', Rate: 0 }] },
+    })
   })
   test('a field of a later version is left out', () => {
     assert.deepEqual(readFields('POST /containers/{id}/exec', { Cmd: ['x'], WorkingDir: '/a', Env: ['A=b'] }, 34), {

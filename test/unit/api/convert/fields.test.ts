@@ -17,7 +17,7 @@ const COMPANIONS: Readonly<Record<string, readonly (readonly [string, unknown])[
   'TaskTemplate.ContainerSpec.Configs[].ConfigID': [['TaskTemplate.ContainerSpec.Configs[].File.Name', 'x']],
   'TaskTemplate.ContainerSpec.Configs[].ConfigName': [['TaskTemplate.ContainerSpec.Configs[].File.Name', 'x']],
 }
-const SAMPLES: Readonly<Record<Field['kind'], unknown>> = {
+const SAMPLES: Readonly<Partial<Record<Field['kind'], unknown>>> = {
   text: 'some-text',
   flag: true,
   integer: 7,
