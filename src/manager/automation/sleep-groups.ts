@@ -23,9 +23,9 @@ export interface SleepGroup {
  */
 const WAIT_LIMIT_MS = 40_000
 
-/** One that has failed is not waited for. The tasks from before the sleep are all being removed. */
-const hasStarted = ({ desiredState, status }: Task): boolean =>
-  desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
+/** One that has failed is not waited for. The tasks from before the sleep are all being drained or removed. */
+const hasStarted = ({ desiredState, draining, status }: Task): boolean =>
+  !draining && desiredState !== TaskState.REMOVE && (status?.state ?? 0) >= TaskState.RUNNING
 
 const isRunning = ({ status }: Task): boolean => status?.state === TaskState.RUNNING
 
