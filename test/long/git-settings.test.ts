@@ -144,7 +144,7 @@ volumes: { data: }`
 test("a broken preview is no problem of the cluster, takes no host of production, and names its stack's grants", async () => {
   const broken = await scene.push('shop', { 'compose.yaml': siteCompose(HOST, '    command: "false"') }, 'preview/b')
   assert.equal(broken.State, 'failed')
-  assert.match((await scene.push('shop', {}, 'preview/shop')).Error ?? '', /which another stack serves/)
+  assert.equal((await scene.push('shop', {}, 'preview/shop')).URL, 'https://shop-2.example.org')
   const { Error = '' } = await scene.push('shop', idle('', 'registry.example.org/app'), 'preview/b')
   assert.match(Error, /"essaim stack grant shop --registry registry\.example\.org"/)
   assert.deepEqual([await scene.problemsOf(broken.Stack), await scene.problemsOf('shop')], [[], []])
@@ -156,7 +156,7 @@ test("a broken preview is no problem of the cluster, takes no host of production
 test('a deployer removes a preview, but gives previews no more memory', async () => {
   await scene.users.add('ben', '--role deployer --stack shop')
   assert.match(await errorOf('essaim stack update --preview-memory 2G shop', 'ben'), /may not give previews more/)
-  await scene.users.run('ben', 'essaim stack rm shop-preview-b shop-preview-shop')
+  await scene.users.run('ben', 'essaim stack rm shop-preview-b shop-preview-shop-2')
   for (const name of ['preview/b', 'preview/shop']) await scene.until('shop', name, ({ State }) => State === 'expired')
 })
 
