@@ -216,6 +216,11 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
     return '`%2F` ends no segment'
   const rest = differences(respelled(traefik), respelled(essaim))
   if (rest.length === 0) return 'byte for byte'
+  // Traefik merges the slashes of a request, so these come from a replacement.
+  const hasDoubleSlash = traefik.received?.url.startsWith('//') === true
+  const isAboutPrefix = (line: string): boolean => /^\.received\.(url|headers\.x-forwarded-prefix):/.test(line)
+  if (hasDoubleSlash && prefixOf(traefik) !== prefixOf(essaim) && rest.every(isAboutPrefix))
+    return '`//` counts as one slash'
   const trimmed = (outcome: Outcome): Outcome =>
     JSON.parse(JSON.stringify(respelled(outcome)).replaceAll(/\/(?=["?])/g, '')) as Outcome
   const isRestEmpty = traefik.received?.headers['x-forwarded-prefix'] !== undefined || /\/\.(\?|$)/.test(url)
