@@ -45,8 +45,9 @@ test('the bill of materials of a package names the npm packages in its files, an
     const listed = new Set(components.map(({ name }) => name))
     assert.deepEqual([...found.difference(listed)], [])
     assert.ok(listed.has('preact') && !listed.has('eslint'))
-    const licences = shell(`dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards '*/licences.txt'`)
-    for (const name of ['pino', 'preact']) assert.ok(licences.includes(name), name)
+    const extract = `dpkg-deb --fsys-tarfile pool/${file} | tar -xO --wildcards`
+    assert.match(shell(`${extract} '*/dist/licences.txt'`), /pino/)
+    assert.match(shell(`${extract} '*/dashboard/licences.txt.gz' | gunzip`), /preact/)
   }
 })
 
