@@ -49,7 +49,10 @@ export interface ServerCounters {
   readonly server: string
   /** Responses that have begun since the server was added. */
   readonly answered: number
-  /** Open requests whose response has not begun. It is too low after clients have broken off responses. */
+  /**
+   * Open requests whose response has not begun. It is too low after clients have broken off responses. With HAProxy 3,
+   * also after they have left a request with an unsafe method, which then counts as an error of the task.
+   */
   readonly waiting: number
 }
 
