@@ -239,7 +239,7 @@ function run(body: Body): Action {
   return {
     ...common,
     command: { form: 'shell', words: [text] },
-    script: alone && document.content.startsWith('#!') ? document : undefined,
+    script: alone && document.isScript ? document : undefined,
   }
 }
 

@@ -11,6 +11,8 @@ export interface HereDocument {
   readonly content: string
   /** Whether variables are expanded. False when the word was quoted. */
   readonly expands: boolean
+  /** Whether it begins with `#!`. As in BuildKit, an indented one does not count, also with `<<-`. */
+  readonly isScript: boolean
 }
 
 export interface Line {
@@ -163,6 +165,7 @@ function readDocuments(
         .map((text) => `${stripTabs(text)}\n`)
         .join(''),
       expands: !/["']/.test(written),
+      isScript: physical[at]?.startsWith('#!') === true,
     })
     at = end + 1
   }

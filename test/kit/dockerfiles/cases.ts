@@ -166,7 +166,8 @@ export function generateCases(seed: number): readonly BuildCase[] {
   }
   // BuildKit refuses a folder that a pattern matches, if a link in it leads to a file that was not sent.
   if (/[ "](?:s\?c|src\/\*|\*)[ "]/.test(String(files['main/Dockerfile']?.data))) {
-    files['main/src/up'] = { link: 'a.txt' }
+    // Not `a.txt`: BuildKit would reuse its step when `change` makes that `./a.txt`.
+    files['main/src/up'] = { link: './a.txt' }
     files['main/src/deep/nowhere'] = { link: '../a.txt' }
   }
   if (choose.oneIn(2)) files['main/.dockerignore'] = { data: writeIgnored(choose) }

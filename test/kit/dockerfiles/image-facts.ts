@@ -1,7 +1,7 @@
 /** Describes an image by what its containers get: its config, and each file with its owner and mode. */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
-import { Parser, type ReadEntry } from 'tar'
+import { Parser, ReadEntry, type Header } from 'tar'
 import type { Daemon } from '../daemon-under-test.ts'
 
 /** Keys are the paths of files, and the fields of the config. */
@@ -23,8 +23,13 @@ function readArchive(data: Buffer): Promise<Archive> {
     entries.set(toPath(entry.path), { entry, chunks })
     entry.on('data', (chunk) => chunks.push(chunk))
   }
+  // The whiteouts of a layer share an inode. dockerd writes them as files with a link's target, which the parser skips.
+  const keepWhiteout = (_code: string, _message: string, { header }: { readonly header?: Header }): void => {
+    if (header?.path?.includes('.wh.')) onReadEntry(new ReadEntry(header))
+  }
   return new Promise((resolve, reject) => {
     const parser = new Parser({ onReadEntry })
+    parser.on('warn', keepWhiteout)
     parser.on('end', () => resolve(entries))
     parser.on('error', reject)
     parser.end(data)

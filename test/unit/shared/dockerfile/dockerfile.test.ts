@@ -47,8 +47,8 @@ describe('lines', () => {
     assert.deepEqual(script?.is === 'RUN' && script.command, { form: 'shell', words: ['echo 1\n'] })
     assert.deepEqual(piped?.is === 'RUN' && piped.command, { form: 'shell', words: ['cat <<EOF >/x\n$A\nEOF'] })
     assert.deepEqual(file?.is === 'COPY' && file.documents, [
-      { name: 'one', content: '$A\n', expands: false },
-      { name: 'two', content: '$B\n', expands: true },
+      { name: 'one', content: '$A\n', expands: false, isScript: false },
+      { name: 'two', content: '$B\n', expands: true, isScript: false },
     ])
     assert.deepEqual(tabs?.is === 'RUN' && tabs.command.words, ['x\n'])
   })
