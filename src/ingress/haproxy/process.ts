@@ -49,10 +49,7 @@ export interface ServerCounters {
   readonly server: string
   /** Responses that have begun since the server was added. */
   readonly answered: number
-  /**
-   * Open requests whose response has not begun. It is too low after clients have broken off responses. With HAProxy 3,
-   * also after they have left a request with an unsafe method, which then counts as an error of the task.
-   */
+  /** Open requests whose response has not begun. It is too low after clients have broken off responses. */
   readonly waiting: number
 }
 
@@ -80,7 +77,7 @@ export class HaproxyProcess {
   #counted = new Map<string, number>()
   /** The backends that were not chosen then. Their earlier requests are no load. */
   #uncounted = new Set<string>()
-  /** By `<backend>/<server>`: the requests that the script has ended with 502 (profile.ts). They are in no column of `show stat`. */
+  /** By `<backend>/<server>`: the requests that the script has ended with 502 (profile.ts). */
   readonly #endedByScript = new Map<string, number>()
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
@@ -192,14 +189,22 @@ export class HaproxyProcess {
   async counters(isChosen: (route: Route) => boolean): Promise<readonly ServerCounters[]> {
     const chosen = this.#routes.entries().filter(([, route]) => isChosen(route))
     const rows = await this.#api.statistics(new Set(chosen.map(([backend]) => backend)))
+    const uncounted = await this.#uncountedFailures()
     return rows.map((row) => {
       const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
       const answered = sum(RESPONSE_COLUMNS)
-      const failed = sum(FAILURE_COLUMNS) + Math.ceil(this.#endedByScript.get(`${row('pxname')}/${row('svname')}`) ?? 0)
+      const failed = sum(FAILURE_COLUMNS) + Math.ceil(uncounted.get(`${row('pxname')}/${row('svname')}`) ?? 0)
       // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
       const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - failed)
       return { server: row('svname'), answered, waiting: Math.max(0, waiting) }
     })
+  }
+
+  /** Debian 12's HAProxy 2.6 has the requests that the script ends in no column of `show stat`. 2.8 and 3.0 count them. */
+  async #uncountedFailures(): Promise<ReadonlyMap<string, number>> {
+    if (this.#endedByScript.size === 0) return this.#endedByScript
+    const isOld = /^Version: 2\.[0-6]\./m.test(await this.#api.ask('show info'))
+    return isOld ? this.#endedByScript : new Map()
   }
 
   async #readInfo(field: string): Promise<number> {

@@ -15,7 +15,6 @@ const application = createServer((request, response) => {
   if (url === '/events') response.writeHead(200).write('data: first\n\n')
   else if (url === '/upload') void buffer(request).then(({ length }) => response.end(String(length)))
   else if (url === '/slow') setTimeout(() => response.end(), 2_100)
-  else if (url === '/close') request.socket.destroy()
   else if (url !== '/hang') response.end()
 })
 application.on('upgrade', (_request, socket) => {
@@ -45,16 +44,16 @@ test('requests wait until their response begins, their client leaves, or their t
 
   await once(open('GET /events'), 'data')
   await once(open('GET /', 'Connection: upgrade\r\nUpgrade: echo\r\n'), 'data')
-  await once(open('POST /close'), 'data')
-  const leaving = open('GET /hang')
+  const leaving = ['GET', 'POST'].map((method) => open(`${method} /hang`))
   const resetting = open('GET /hang')
   for (const method of ['GET', 'POST']) open(`${method} /hang`)
   await visit('http://app.test/slow')
-  await expect({ waiting: 4, slow: 1, abandoned: 0 })
+  await expect({ waiting: 5, slow: 1, abandoned: 0 })
 
   await sleep(600)
-  leaving.destroy()
+  for (const socket of leaving) socket.destroy()
   resetting.resetAndDestroy()
+  // The application closes the connection of the POST in turn, which counts as its error.
   await expect({ waiting: 2, abandoned: 2, abandonedSinceAnswer: 2, justAnswered: 0 })
   await visit('http://app.test/')
   await expect({ waiting: 2, abandonedSinceAnswer: 0, justAnswered: 1 })
