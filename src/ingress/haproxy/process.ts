@@ -189,11 +189,11 @@ export class HaproxyProcess {
   async counters(isChosen: (route: Route) => boolean): Promise<readonly ServerCounters[]> {
     const chosen = this.#routes.entries().filter(([, route]) => isChosen(route))
     const rows = await this.#api.statistics(new Set(chosen.map(([backend]) => backend)))
-    const uncounted = await this.#uncountedFailures()
+    const withoutColumn = await this.#failuresWithoutColumn()
     return rows.map((row) => {
       const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
       const answered = sum(RESPONSE_COLUMNS)
-      const failed = sum(FAILURE_COLUMNS) + Math.ceil(uncounted.get(`${row('pxname')}/${row('svname')}`) ?? 0)
+      const failed = sum(FAILURE_COLUMNS) + Math.ceil(withoutColumn.get(`${row('pxname')}/${row('svname')}`) ?? 0)
       // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
       const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - failed)
       return { server: row('svname'), answered, waiting: Math.max(0, waiting) }
@@ -201,7 +201,7 @@ export class HaproxyProcess {
   }
 
   /** Debian 12's HAProxy 2.6 has the requests that the script ends in no column of `show stat`. 2.8 and 3.0 count them. */
-  async #uncountedFailures(): Promise<ReadonlyMap<string, number>> {
+  async #failuresWithoutColumn(): Promise<ReadonlyMap<string, number>> {
     if (this.#endedByScript.size === 0) return this.#endedByScript
     const isOld = /^Version: 2\.[0-6]\./m.test(await this.#api.ask('show info'))
     return isOld ? this.#endedByScript : new Map()

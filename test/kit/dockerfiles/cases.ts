@@ -166,7 +166,7 @@ export function generateCases(seed: number): readonly BuildCase[] {
   }
   // BuildKit refuses a folder that a pattern matches, if a link in it leads to a file that was not sent.
   if (/[ "](?:s\?c|src\/\*|\*)[ "]/.test(String(files['main/Dockerfile']?.data))) {
-    // Not `a.txt`: BuildKit would reuse its step when `change` makes that `./a.txt`.
+    // Not `a.txt`: BuildKit keeps the old target when `change` makes that `./a.txt`.
     files['main/src/up'] = { link: './a.txt' }
     files['main/src/deep/nowhere'] = { link: '../a.txt' }
   }
