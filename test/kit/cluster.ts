@@ -52,7 +52,7 @@ export interface CommandResult {
   readonly stderr: string
 }
 
-/** Runs a program and returns its result. Does not reject for a non-zero status. */
+/** Runs a program and returns its result. Does not reject for a non-zero status. After a signal or a time-out, it is 128. */
 export function runCommand(
   file: string,
   args: readonly string[],
@@ -66,6 +66,9 @@ export function runCommand(
       (error, stdout, stderr) => {
         if (error !== null && typeof error.code !== 'number' && error.signal === undefined)
           reject(new Error(`${file} could not be run`, { cause: error }))
+        // Docker's client ends with 0 when it gets the signal of the time limit.
+        else if (child.killed)
+          resolve({ status: 128, stdout, stderr: `${stderr}\n${file} was stopped at its limit of time or output` })
         else resolve({ status: error === null ? 0 : typeof error.code === 'number' ? error.code : 128, stdout, stderr })
       },
     )
