@@ -1495,6 +1495,8 @@ export interface StackSettings {
   readonly id: string;
   readonly meta: Meta | undefined;
   readonly contained: boolean;
+  /** Services whose tasks have an earlier containment, and whose update has not begun yet. */
+  readonly outdatedServiceIds: readonly string[];
 }
 
 /** What separates a task or a build of a contained stack from its node. See docs/design/containment.md. */
@@ -12146,7 +12148,7 @@ export const Task_OneOff = {
 };
 
 function createBaseStackSettings(): StackSettings {
-  return { id: "", meta: undefined, contained: false };
+  return { id: "", meta: undefined, contained: false, outdatedServiceIds: [] };
 }
 
 export const StackSettings = {
@@ -12159,6 +12161,9 @@ export const StackSettings = {
     }
     if (message.contained !== false) {
       writer.uint32(24).bool(message.contained);
+    }
+    for (const v of message.outdatedServiceIds) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -12191,6 +12196,13 @@ export const StackSettings = {
 
           message.contained = reader.bool();
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.outdatedServiceIds.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12208,6 +12220,7 @@ export const StackSettings = {
     message.id = object.id ?? "";
     message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
     message.contained = object.contained ?? false;
+    message.outdatedServiceIds = object.outdatedServiceIds?.map((e) => e) || [];
     return message;
   },
 };

@@ -21,6 +21,7 @@ export function containIfNew(view: WriteView, stack: string): void {
 
 export function setContained(view: WriteView, stack: string, contained: boolean): void {
   const stored = view.get('stackSettings', stack)
-  if (stored === undefined) view.create('stackSettings', { id: stack, meta: undefined, contained })
+  if (stored === undefined)
+    view.create('stackSettings', { id: stack, meta: undefined, contained, outdatedServiceIds: [] })
   else view.update('stackSettings', { ...stored, contained })
 }

@@ -1,18 +1,16 @@
 /** Shows and changes whether a stack is contained. A task keeps the containment with which it was made. */
-import { isDeepStrictEqual } from 'node:util'
 import type { ContainmentRequest } from '../../../proto/gen/control.ts'
-import { ReleaseOrigin, ReleaseState, type Service } from '../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
 import { findDeployer, findHostUse, findTaskContainment } from '../../shared/access/index.ts'
 import { isContained, maySee, nameOf } from '../../shared/access/index.ts'
 import type { StackContainment } from '../../shared/api-types/containment.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { CONTAINMENT_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
+import { hasOutdatedTasks, markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
 import type { CallContext } from '../rpc/contract.ts'
-import { nextSpecVersion } from '../service-state.ts'
 import { listOwnedServices, setContained } from '../stack-settings.ts'
-import { batch, type ReadView, type WriteView } from '../store/index.ts'
-import { isWanted } from '../task-rules/task-life.ts'
+import type { ReadView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 
 export function containmentHandlers({ store, wholeStore = store }: ControlParts) {
@@ -28,9 +26,10 @@ export function containmentHandlers({ store, wholeStore = store }: ControlParts)
       const described = await store.update((view) => {
         requireChangeable(view, stack)
         setContained(view, stack, contained)
+        markOutdatedServices(view, stack)
         return describeStack(view, stack)
       })
-      await replaceOutdatedTasks(store, stack)
+      await updateOutdatedServices(store, stack)
       return { json: JSON.stringify(described) }
     },
   }
@@ -71,38 +70,4 @@ function describeStack(view: ReadView, stack: string): StackContainment {
     }
   })
   return { Contained: isContained(view, stack), Services: services.sort((a, b) => (a.Name < b.Name ? -1 : 1)) }
-}
-
-/** A job must not run again, so its tasks may end as they have begun. */
-function hasOutdatedTasks(view: ReadView, { id, spec, jobStatus }: Service): boolean {
-  if (jobStatus !== undefined) return false
-  const wanted = findTaskContainment(view, spec)
-  const tasks = [...view.tasks({ serviceId: id })].filter(isWanted)
-  return tasks.some(({ containment }) => !isDeepStrictEqual(containment, wanted))
-}
-
-/** Starts an update of each service whose tasks have an earlier containment. A second call finishes a failed one. */
-export async function replaceOutdatedTasks(store: ControlParts['store'], stack: string): Promise<void> {
-  const ids = store.view((view) => listOwnedServices(view, stack).map(({ id }) => id))
-  await batch(store, ids, (view, id) => {
-    const service = view.get('service', id)
-    if (service !== undefined && hasOutdatedTasks(view, service)) forceUpdate(view, service)
-  })
-}
-
-/** As after `service update --force`, a failed update returns to the running version, and not to an older one. */
-function forceUpdate(view: WriteView, service: Service): void {
-  const { spec } = service
-  if (spec?.task === undefined) return
-  const specVersion = nextSpecVersion(service, view.index)
-  view.update('service', {
-    ...service,
-    spec: { ...spec, task: { ...spec.task, forceUpdate: spec.task.forceUpdate + 1 } },
-    specVersion,
-    previousSpec: spec,
-    previousSpecVersion: service.specVersion,
-    startFirstVersion: service.startFirstVersion === service.specVersion ? specVersion : undefined,
-    updateStatus: undefined,
-    changedBy: undefined,
-  })
 }

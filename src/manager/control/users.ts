@@ -17,7 +17,8 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
-import { replaceOutdatedTasks, requireChangeable } from './containment.ts'
+import { markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
+import { requireChangeable } from './containment.ts'
 import { endLinksOf, findCaller, listDependents, removeCredentials } from './credentials.ts'
 import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
@@ -86,7 +87,7 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
   const id = nameOf({ spec })
   if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
   const stack = id.slice(STACK_ACCOUNT.length)
-  const hasOtherReach = await parts.store.update((view) => {
+  await parts.store.update((view) => {
     const [source] = view.byName('gitSource', stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
@@ -95,9 +96,9 @@ async function grantToStack(parts: ControlParts, { reference, version, spec }: P
     const differs = formatReach(stored?.spec) !== formatReach(spec)
     if (differs) requireChangeable(view, stack)
     putStackAccount(view, stack, spec)
-    return differs
+    if (differs) markOutdatedServices(view, stack)
   })
-  if (hasOtherReach) await replaceOutdatedTasks(parts.store, stack)
+  await updateOutdatedServices(parts.store, stack)
   const account = parts.store.view((view) => findDeployer(view, id)) ?? StoredUser.create()
   await moveOffManagers(parts, account)
   return account

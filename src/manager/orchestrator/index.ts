@@ -5,7 +5,7 @@
  * both meant to stay. A task that receives connections leaves the load balancers before it is stopped.
  *
  * They create tasks in state NEW, set `desiredState` and `draining`, and set the states REJECTED and ORPHANED. They
- * also write the update status of a service, and its spec in an automatic rollback.
+ * also write the update status of a service, and its spec in an automatic rollback or a change of containment.
  *
  * Other parts change the remaining states. The allocator moves tasks from NEW to PENDING, and the scheduler from
  * PENDING to ASSIGNED. This includes tasks with the desired state READY, and tasks of global services, which have a
@@ -17,6 +17,7 @@
  */
 import type { LeaderLoop } from '../store/index.ts'
 import { createConstraintEnforcer } from './constraint-enforcer.ts'
+import { ContainmentLoop } from './containment.ts'
 import { createDrainLoop, type DrainTracker } from './drain.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
 import { createGlobalOrchestrator } from './global.ts'
@@ -39,6 +40,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
     createRebalancer(components),
     createDrainLoop(components),
     createConstraintEnforcer(components),
+    new ContainmentLoop(components),
     createTaskReaper(components),
     createOrphanMarker(components),
   ]

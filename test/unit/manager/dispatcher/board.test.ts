@@ -415,7 +415,9 @@ test('once a stack is contained, nodes learn only valid addresses and ports of a
     view.create('task', Task.fromPartial({ id: 't', nodeId: 'w2', status: { state: TaskState.RUNNING, ports } }))
   })
   assert.equal(readKnown(), undefined)
-  await write((view) => view.create('stackSettings', { id: 'shop', meta: undefined, contained: true }))
+  await write((view) =>
+    view.create('stackSettings', { id: 'shop', meta: undefined, contained: true, outdatedServiceIds: [] }),
+  )
   assert.deepEqual(readKnown(), ['fd00::3', '192.0.2.2', 'fd00::2', 8080])
   await write((view) => view.remove('task', 't'))
   assert.deepEqual(readKnown(), ['fd00::3', '192.0.2.2', 'fd00::2'])

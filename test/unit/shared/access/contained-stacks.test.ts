@@ -121,6 +121,24 @@ test('granting and revoking a destination reaches the running tasks', async () =
   assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksNodePorts: false }])
 })
 
+for (const [name, change, expected] of [
+  ['the setting', (scene: ReleaseScene) => contain(scene, false), undefined],
+  ['a revoked destination', (scene: ReleaseScene) => grantReach(scene), CONTAINED],
+] as const)
+  test(`${name} reaches the tasks once, although the leader crashes right after it is stored`, async () => {
+    const { scene } = await Team.start()
+    await grantReach(scene, 'metadata')
+    await scene.deploy(SHOP)
+    const leader = scene.cluster.leader() ?? assert.fail()
+    leader.manager?.store.onCommit(({ changes }) => {
+      if (changes.some(({ kind }) => kind === 'stackSettings' || kind === 'user')) leader.crash(true)
+    })
+    await assert.rejects(change(scene))
+    await scene.cluster.restartManager(leader)
+    assert.deepEqual(await readRunning(scene), [expected])
+    assert.equal(scene.service('shop_web')?.spec?.task?.forceUpdate, 1)
+  })
+
 const VOLUME = { type: MountType.VOLUME, source: 'shop_data', target: '/data' }
 const HOST_USES: Readonly<Record<string, Settings>> = {
   'has userns_mode: host': { usernsMode: 'host' },
