@@ -28,6 +28,7 @@ const either = (description: string, ...of: ComposeShape[]): ComposeShape => ({ 
 const strings = either('a string or a list of strings', text, list(scalar))
 const listOrMap = either('a map or a list', map(scalar), list(scalar))
 const size = either('a number or a size such as 64m', number, text)
+const duration = either('a duration with a unit, such as 10s or 1m30s', text)
 const externalShape = either('true or a map with a name', bool, object({ name: text }))
 
 const deviceRequests = list(
@@ -42,9 +43,9 @@ const resource = object({
 })
 const updateConfig = object({
   parallelism: number,
-  delay: text,
+  delay: duration,
   failure_action: text,
-  monitor: text,
+  monitor: duration,
   max_failure_ratio: number,
   order: text,
 })
@@ -57,7 +58,7 @@ const deploy = object({
   update_config: updateConfig,
   rollback_config: updateConfig,
   resources: object({ limits: resource, reservations: resource }),
-  restart_policy: object({ condition: text, delay: text, max_attempts: number, window: text }),
+  restart_policy: object({ condition: text, delay: duration, max_attempts: number, window: duration }),
   placement: object({
     constraints: list(text),
     preferences: list(object({ spread: text })),
@@ -177,11 +178,11 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   deploy,
   healthcheck: object({
     test: either('a string or a list', text, list(text)),
-    interval: text,
-    timeout: text,
+    interval: duration,
+    timeout: duration,
     retries: number,
-    start_period: text,
-    start_interval: text,
+    start_period: duration,
+    start_interval: duration,
     disable: bool,
   }),
   secrets: list(fileReference),
@@ -195,7 +196,7 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   read_only: bool,
   init: bool,
   stop_signal: text,
-  stop_grace_period: text,
+  stop_grace_period: duration,
   sysctls: listOrMap,
   ulimits,
   cap_add: list(text),

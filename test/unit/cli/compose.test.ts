@@ -498,6 +498,10 @@ describe('an error is reported with its file, its place and what is allowed', ()
       'services:\n  web:\n    image: x\n    ports:\n      - 80\n      - {target: [x]}\n',
       /\.yml:6: services\.web\.ports\[1\]\.target must be a number/,
     ],
+    'a duration without a unit': [
+      'services: { web: { image: x, healthcheck: { interval: 5 } } }',
+      /services\.web\.healthcheck\.interval must be a duration with a unit, such as 10s/,
+    ],
     'a port that is none': [
       'services: { web: { image: x, ports: [abc] } }',
       /services\.web\.ports: "abc" is not valid: use a value such as 8080:80/,
