@@ -145,6 +145,7 @@ test('a context learns the managers, and works while its own is down', async () 
   })
   assert.match((await users.try('ci', 'essaim status')).stdout, /3 nodes|m1/)
   assert.match(await refusalOf('ci', 'essaim ps'), /acts on one machine/)
+  assert.match(await refusalOf('ci', 'essaim port-forward shop_none 80'), /; using .*cannot forward to shop_none/s)
 
   await cluster.host('m2').docker('node', 'demote', 'm1')
   await eventually('the context to turn to another manager', () => users.run('ci', 'essaim whoami; docker node ls'))
