@@ -10,13 +10,18 @@ export function listOwnedServices(view: ReadView, stack: string): readonly Servi
 }
 
 /**
- * Applies the default: a stack without settings, releases and services is contained. Releases call this, and so does
- * each service that a deployer creates. An admin's Docker client does neither, so its stacks stay as in Docker.
+ * Applies the default: a new stack is contained. Releases call this, and so does each service that a deployer creates.
+ * An admin's Docker client does neither, so its stacks stay as in Docker.
  */
 export function containIfNew(view: WriteView, stack: string): void {
   if ((view.cluster()?.featureLevel ?? 0) < CONTAINMENT_LEVEL) return
-  if (view.get('stackSettings', stack) !== undefined || view.byName('release', stack).length > 0) return
-  if (listOwnedServices(view, stack).length === 0) setContained(view, stack, true)
+  if (isNewStack(view, stack)) setContained(view, stack, true)
+}
+
+/** Returns whether a stack has no settings, releases or services. */
+export function isNewStack(view: ReadView, stack: string): boolean {
+  if (view.get('stackSettings', stack) !== undefined || view.byName('release', stack).length > 0) return false
+  return listOwnedServices(view, stack).length === 0
 }
 
 export function setContained(view: WriteView, stack: string, contained: boolean): void {

@@ -9,8 +9,19 @@ import {
 } from '../../../shared/access/index.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { containerOf } from '../../service-state.ts'
-import type { ReadView } from '../../store/index.ts'
+import { containIfNew, isNewStack } from '../../stack-settings.ts'
+import type { ReadView, WriteView } from '../../store/index.ts'
 import { trackedMounts } from '../../volumes/index.ts'
+
+/** Contains a new stack. Returns a warning if the cluster cannot do that yet, because nothing does it later. */
+export function planDefaultContainment(view: WriteView, stack: string): readonly string[] {
+  if (!isNewStack(view, stack)) return []
+  containIfNew(view, stack)
+  if (isContained(view, stack)) return []
+  return [
+    `${stack} is not contained, because an upgrade is not finished; afterwards, run "essaim stack contain ${stack}"`,
+  ]
+}
 
 /** Outside contained stacks, a new `userns_mode` is ignored, as by Docker's client. It would only replace the tasks. */
 export function withoutNeedlessUserns(

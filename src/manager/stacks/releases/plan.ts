@@ -12,7 +12,6 @@ import { invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
-import { containIfNew } from '../../stack-settings.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
@@ -20,7 +19,7 @@ import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
-import { listContainmentWarnings } from './plan-containment.ts'
+import { listContainmentWarnings, planDefaultContainment } from './plan-containment.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
@@ -82,7 +81,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   }
   if (target.$case === 'wanted') {
     const wanted = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
-    containIfNew(view, stack)
+    draft.warnings.push(...planDefaultContainment(view, stack))
     planVariables(draft, wanted)
     return planStack(draft, request, wanted, 0)
   }
