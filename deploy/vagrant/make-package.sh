@@ -8,7 +8,8 @@ mkdir -p "$folder"
 # Vagrant starts machines in parallel, so several of these scripts can run at once.
 exec 9>"$folder/lock"
 flock 9
-if [ -e "$package" ] && [ -z "$(find src proto/gen bin deploy/package deploy/systemd deploy/remove-node.sh scripts package-lock.json -newer "$package" -print -quit)" ]; then
+sources=(src dashboard proto/gen bin deploy/{package,systemd,examples,remove-node.sh} scripts package-lock.json)
+if [ -e "$package" ] && [ -z "$(find "${sources[@]}" -newer "$package" -print -quit)" ]; then
   exit
 fi
 scripts/install-modules.sh
