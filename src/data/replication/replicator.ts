@@ -149,10 +149,10 @@ export class Replicator {
   warnings(): readonly string[] {
     const problem = this.#pool.isOpen ? this.#session?.spaceProblem : this.#poolProblem
     return [
-      ...(problem ? [`WARNING: replicated volumes: ${problem}`] : []),
+      ...(problem ? [`replicated volumes: ${problem}`] : []),
       ...(this.#session?.leases.paused ?? []).map(
         (name) =>
-          `WARNING: the containers of volume ${name} are paused: this node reaches neither the leader nor all copies, ` +
+          `the containers of volume ${name} are paused: this node reaches neither the leader nor all copies, ` +
           'so another node may take over',
       ),
     ]
