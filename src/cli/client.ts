@@ -203,6 +203,7 @@ class Calls {
       ...(options.signal === undefined ? {} : { signal: options.signal }),
     })
     const wasConnected = watchConnection(request, endpoint)
+    if (this.#mayFailOver) limitConnecting(request, wasConnected)
     if (options.stream !== undefined) sendStream(options.stream, request)
     else request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
     try {
@@ -216,6 +217,16 @@ class Calls {
       return await this.make(method, path, options, awaitAnswer, false)
     }
   }
+}
+
+/** A machine that is switched off sends no refusal, and the system would try to reach it for minutes. */
+const CONNECT_TIMEOUT_MS = 5_000
+
+function limitConnecting(request: ClientRequest, wasConnected: () => boolean): void {
+  const timer = setTimeout(() => {
+    if (!wasConnected()) request.destroy(Object.assign(new Error('connect ETIMEDOUT'), { code: 'ETIMEDOUT' }))
+  }, CONNECT_TIMEOUT_MS)
+  timer.unref()
 }
 
 /** Returns a function that tells whether the engine may have received the request. ssh does not show that. */

@@ -133,6 +133,21 @@ test('the port for users tells a client without a key what to do', async () => {
   assert.match(await refusalOf('local', `essaim -H tcp://${m1.address}:2376 ps`), /^.*needs the key of a user.*\n$/)
 })
 
+test('a forwarded port changes to another manager when its own stops answering', async () => {
+  const nft = m1.host.enter(['nft']).join(' ')
+  const silence = 'table inet silence { chain in { type filter hook input priority 0; tcp dport 2376 drop; }; }'
+  const output = await users.run(
+    'ci',
+    `essaim service create --quiet --name shop_page --network shop_default --label com.docker.stack.namespace=shop app:1
+    essaim port-forward shop_page 18080:80 2>&1 &
+    trap "kill $!; ${nft} delete table inet silence" EXIT
+    curl -sSf --retry 9 --retry-connrefused http://127.0.0.1:18080/
+    ${nft} '${silence}'
+    curl -sSf --max-time 60 http://127.0.0.1:18080/`,
+  )
+  assert.match(output, /is not available; using .*answers client/s)
+})
+
 test('a context learns the managers, and works while its own is down', async () => {
   const others = ['m2', 'm3'].map((name) => `tcp://${cluster.host(name).address}:2376`)
   const known = await users.run('ci', 'essaim whoami >/dev/null; docker context inspect ci')
@@ -145,7 +160,6 @@ test('a context learns the managers, and works while its own is down', async () 
   })
   assert.match((await users.try('ci', 'essaim status')).stdout, /3 nodes|m1/)
   assert.match(await refusalOf('ci', 'essaim ps'), /acts on one machine/)
-  assert.match(await refusalOf('ci', 'essaim port-forward shop_none 80'), /; using .*cannot forward to shop_none/s)
 
   await cluster.host('m2').docker('node', 'demote', 'm1')
   await eventually('the context to turn to another manager', () => users.run('ci', 'essaim whoami; docker node ls'))
