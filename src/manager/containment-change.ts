@@ -5,7 +5,7 @@
  * leaves that list together with its update. After a crash in between, `orchestrator/containment.ts` does the rest.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Service } from '../../proto/gen/objects.ts'
+import type { Service, Task } from '../../proto/gen/objects.ts'
 import { findTaskContainment } from '../shared/access/index.ts'
 import { nextSpecVersion } from './service-state.ts'
 import { listOwnedServices } from './stack-settings.ts'
@@ -18,6 +18,16 @@ export function hasOutdatedTasks(view: ReadView, { id, spec, jobStatus }: Servic
   const wanted = findTaskContainment(view, spec)
   const tasks = [...view.tasks({ serviceId: id })].filter(isWanted)
   return tasks.some(({ containment }) => !isDeepStrictEqual(containment, wanted))
+}
+
+const PROTECTIONS = ['ownIds', 'blocksMetadata', 'blocksNodePorts'] as const
+
+/** Returns whether a task has more access than its stack now allows. A rollback or a paused update keeps such tasks. */
+export function lacksProtection(view: ReadView, task: Task): boolean {
+  const lacking = PROTECTIONS.filter((key) => task.containment?.[key] !== true)
+  if (lacking.length === 0 || !isWanted(task)) return false
+  const wanted = findTaskContainment(view, { annotations: task.serviceAnnotations, task: task.spec })
+  return lacking.some((key) => wanted?.[key])
 }
 
 /** Lists the services that need new tasks. Call it in the transaction that changes the containment. */

@@ -1,6 +1,6 @@
 /** The command `essaim stack contain`, which docker does not have. */
 import { describeReach, describeUserIds, type StackContainment } from '../../shared/api-types/containment.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { conflict, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec } from '../command.ts'
 import { renderTable } from '../output/table.ts'
 import { showConvergence } from '../service/progress.ts'
@@ -25,6 +25,12 @@ export const stackContain: CommandSpec = {
     }
     const state = await cli.client().call('GET /stacks/{name}/containment', { params })
     cli.stdout.write(formatState(stack, state))
+    const hasWaited = show !== true && detach !== true
+    if (hasWaited && state.Services.some(({ Outdated }) => Outdated))
+      throw conflict(
+        'tasks-not-replaced',
+        'some tasks were not replaced, for example because of a rollback; run the command again',
+      )
     return 0
   },
 }

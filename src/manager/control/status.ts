@@ -24,6 +24,7 @@ import {
   type CheckedService,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
+import { lacksProtection } from '../containment-change.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { isWanted, newestFirst } from '../task-rules/task-life.ts'
@@ -124,6 +125,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
   // A follower knows only its own connections. It needs none to other followers while it has a leader.
   const isFollowing = leader !== undefined && leader.raftId !== raftId
   const hasIngress = view.cluster()?.http?.enabled === true
+  const services = [...view.list('service')].map((service) => toCheckedService(view, service))
   return {
     ...request,
     // A proxy that is switched off says that it has not started.
@@ -136,7 +138,8 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
       .filter(({ voter }) => voter)
       .map(({ nodeId, reachable }) => ({ nodeId, reachable: reachable || isFollowing })),
     nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
-    services: [...view.list('service')].map((service) => toCheckedService(view, service)),
+    services,
+    exposedServices: listExposedServices(view, services),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
     splitVolumes: listSplitVolumes(view),
@@ -153,6 +156,13 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     keys: listKeys(view),
     deployerDomains: findDeployerDomains(view),
   }
+}
+
+/** The tasks of a job may end as they have begun. */
+function listExposedServices(view: ReadView, services: readonly CheckedService[]): readonly Service[] {
+  return services
+    .filter(({ isJob, slots }) => !isJob && slots.flat().some((task) => lacksProtection(view, task)))
+    .map(({ service }) => service)
 }
 
 function listKeys(view: ReadView): NonNullable<StatusFacts['keys']> {

@@ -1,10 +1,23 @@
-/** Finds nodes that run tasks of contained stacks with less protection than these should have. */
-import type { Node, Task } from '../../../proto/gen/objects.ts'
+/** Finds tasks of contained stacks that have less protection than they should. */
+import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import type { StatusFacts } from './facts.ts'
-import { createFinding, toNodeSubject, type ProblemFinding } from './finding.ts'
+import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 
-export function findContainmentProblems({ nodes, services }: StatusFacts): readonly ProblemFinding[] {
+export function findContainmentProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  return [...findNodeProblems(facts), ...(facts.exposedServices ?? []).map(toServiceProblem)]
+}
+
+function toServiceProblem(service: Service): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('not-contained', `containment/${service.id}`, {
+    subject,
+    message: `Service ${subject.name} still has tasks with access to the nodes that its stack has lost`,
+    advice: `Unless an update is replacing them, an admin must run "essaim stack contain ${subject.stack}"`,
+  })
+}
+
+function findNodeProblems({ nodes, services }: StatusFacts): readonly ProblemFinding[] {
   const newest = services.flatMap(({ slots }) => slots.flatMap(([task]) => (task?.containment ? [task] : [])))
   return [...Map.groupBy(newest, ({ nodeId }) => nodeId)].flatMap(([nodeId, tasks]) => {
     const node = nodes.get(nodeId)

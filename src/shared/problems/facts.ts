@@ -28,6 +28,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly managers: readonly { readonly nodeId: string; readonly reachable: boolean }[]
   readonly nodes: ReadonlyMap<string, Node>
   readonly services: readonly CheckedService[]
+  /** Services with a task that has more access than the containment of its stack now allows. */
+  readonly exposedServices?: readonly Service[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
   /** Groups of volumes that a stack uses under one name on several nodes, probably by accident. */

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService, PutUserRequest } from '../../../../proto/gen/control.ts'
 import { BuildSpec, ContainerSpec, MountType, NetworkSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
-import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
+import { UpdateConfig, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
+import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { findBuildContainment } from '../../../../src/shared/access/index.ts'
 import { CONTAINMENT_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
@@ -148,6 +149,32 @@ for (const [name, change, expected] of [
     assert.deepEqual(await readRunning(scene), [expected])
     assert.equal(scene.service('shop_web')?.spec?.task?.forceUpdate, 1)
   })
+
+test('a task that a rollback has saved from containment is a problem, until the command runs again', async () => {
+  const { scene } = await Team.start()
+  const listKinds = async () => {
+    await scene.run(20_000)
+    const { problems } = await scene.ask<ProblemList>(ControlService.getProblems, ProblemsRequest.create())
+    return problems.filter(({ subject }) => subject?.name === 'shop_web').map(({ kind }) => kind)
+  }
+  await contain(scene, false)
+  await scene.deploy(
+    toChangedRequest(SHOP, {}, (spec) => ({
+      ...spec,
+      mode: { mode: { $case: 'replicated', value: { replicas: 2 } } },
+      update: UpdateConfig.create({ parallelism: 1, delayNs: 10e9 }),
+    })),
+  )
+  assert.deepEqual(await listKinds(), [])
+  await contain(scene, true)
+  await scene.run(3_000)
+  const { spec, meta } = scene.service('shop_web') ?? assert.fail()
+  const rollback = { reference: 'shop_web', version: meta?.version, spec, rollback: true, registryAuthFrom: '' }
+  await scene.ask(ControlService.updateService, rollback)
+  assert.deepEqual(await listKinds(), ['not-contained'])
+  await contain(scene, true)
+  assert.deepEqual(await listKinds(), [])
+})
 
 const VOLUME = { type: MountType.VOLUME, source: 'shop_data', target: '/data' }
 const HOST_USES: Readonly<Record<string, Settings>> = {
