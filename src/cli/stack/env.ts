@@ -54,7 +54,12 @@ async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Pr
 
 async function applyVariables(cli: Cli, stack: string, options: OptionValues): Promise<number> {
   if (options['previews'] === true) return redeployPreviews(cli, stack, options)
-  return release(cli, { stack, request: await toApplyRequest(cli, stack, options) }, options)
+  const status = await release(cli, { stack, request: await toApplyRequest(cli, stack, options) }, options)
+  if (status !== 0)
+    cli.stderr.write(
+      `The new values stay stored, also for the next deployment. "essaim stack env set ${stack}" changes them.\n`,
+    )
+  return status
 }
 
 async function toApplyRequest(cli: Cli, stack: string, options: OptionValues): Promise<ApplyRequest> {
