@@ -41,6 +41,13 @@ export interface ReleaseRequest {
     | undefined;
   /** From essaimd, which has asked the nodes. */
   readonly emptyData: readonly EmptyData[];
+  readonly openPorts: readonly OpenPorts[];
+}
+
+/** The TCP ports on which the running tasks of a service accept connections from outside. */
+export interface OpenPorts {
+  readonly serviceId: string;
+  readonly ports: readonly number[];
 }
 
 /** Volumes and host folders in which a node has no files. */
@@ -133,6 +140,7 @@ function createBaseReleaseRequest(): ReleaseRequest {
     warnings: [],
     git: undefined,
     emptyData: [],
+    openPorts: [],
   };
 }
 
@@ -172,6 +180,9 @@ export const ReleaseRequest = {
     }
     for (const v of message.emptyData) {
       EmptyData.encode(v!, writer.uint32(642).fork()).ldelim();
+    }
+    for (const v of message.openPorts) {
+      OpenPorts.encode(v!, writer.uint32(650).fork()).ldelim();
     }
     return writer;
   },
@@ -260,6 +271,13 @@ export const ReleaseRequest = {
 
           message.emptyData.push(EmptyData.decode(reader, reader.uint32()));
           continue;
+        case 81:
+          if (tag !== 650) {
+            break;
+          }
+
+          message.openPorts.push(OpenPorts.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -291,6 +309,75 @@ export const ReleaseRequest = {
     message.warnings = object.warnings?.map((e) => e) || [];
     message.git = (object.git !== undefined && object.git !== null) ? GitCommit.fromPartial(object.git) : undefined;
     message.emptyData = object.emptyData?.map((e) => EmptyData.fromPartial(e)) || [];
+    message.openPorts = object.openPorts?.map((e) => OpenPorts.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseOpenPorts(): OpenPorts {
+  return { serviceId: "", ports: [] };
+}
+
+export const OpenPorts = {
+  encode(message: OpenPorts, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceId !== "") {
+      writer.uint32(10).string(message.serviceId);
+    }
+    writer.uint32(18).fork();
+    for (const v of message.ports) {
+      writer.uint32(v);
+    }
+    writer.ldelim();
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): OpenPorts {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOpenPorts() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceId = reader.string();
+          continue;
+        case 2:
+          if (tag === 16) {
+            message.ports.push(reader.uint32());
+
+            continue;
+          }
+
+          if (tag === 18) {
+            const end2 = reader.uint32() + reader.pos;
+            while (reader.pos < end2) {
+              message.ports.push(reader.uint32());
+            }
+
+            continue;
+          }
+
+          break;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<OpenPorts>): OpenPorts {
+    return OpenPorts.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OpenPorts>): OpenPorts {
+    const message = createBaseOpenPorts() as any;
+    message.serviceId = object.serviceId ?? "";
+    message.ports = object.ports?.map((e) => e) || [];
     return message;
   },
 };

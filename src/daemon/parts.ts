@@ -23,6 +23,7 @@ import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createMachinesPart } from './wiring/machines.ts'
+import { createPortAnswers } from './wiring/open-ports.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
 import { createDataAnswers, createVolumeComponents, createVolumeMoves } from './wiring/volumes.ts'
@@ -183,6 +184,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     replicationFeature(replicator, parts.standby),
     createVolumeMoves(basics, parts),
     createDataAnswers(basics, parts),
+    createPortAnswers(parts),
     createDatabaseUpgrades(basics, {
       ...parts,
       disk: volumes.cluster,

@@ -173,6 +173,14 @@ test('a release that waits for a wrong port says so, blocks a second one, and ca
   await assertVersionEverywhere(current)
 })
 
+test('a label with a closed port needs consent, and changes nothing without it', async () => {
+  using _label = project.edit('compose.yaml', (text) => text.replace("port: '3000'", "port: '8090'"))
+  const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
+  assert.equal(status, 1)
+  assert.match(stderr, /port 8090, but its running tasks listen on port 3000.*--confirm closed-port:shop_web/s)
+  await assertVersionEverywhere(current)
+})
+
 test('one command goes back several releases, without running a migration', async () => {
   const migrations = await sql('SELECT count(*) FROM migrations')
   const complete = await users.run(

@@ -40,7 +40,7 @@ test('the guide to releases works for a deployer', async () => {
 
   assert.match(await run(commands('Change a variable').join('\n')), /no service uses .*STRIPE_KEY[^]*Nothing to change/)
 
-  const [preview, back, toSecond] = commands('Go back')
+  const [preview, back, toSecond] = commands('Go back with a rollback')
   assert.match(await run(preview), /~ service shop_web/)
   assert.match(await run(back), /Release 3 of shop: back to release 1/)
   assert.equal(await version(), 'v0')

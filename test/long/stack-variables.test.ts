@@ -104,6 +104,27 @@ test('stack rm asks at a terminal', async () => {
   assert.match(await run(atTerminal('y', 'essaim stack rm shop')), /Removing service shop_web/)
 })
 
+test('neither a variable nor a commit sends a route to a closed port without consent', async () => {
+  const toCompose = (port: string) => ({
+    'compose.yaml': siteCompose('port.test').replace('port: 80', `port: ${port}`),
+  })
+  scene.commit('port', { ...siteFiles('port.test', 'up'), ...toCompose('${PORT:-80}') })
+  await run(`essaim stack grant port --image base --domain port.test; essaim stack deploy ${scene.flags('port')} port`)
+  assert.match(await run('! essaim stack env set --apply port PORT=81'), /--confirm closed-port:port_web/)
+  assert.match((await scene.push('port', toCompose('82'))).Error ?? '', /closed-port:port_web/)
+  assert.equal(await scene.visit('port.test'), 'up')
+
+  // The way back leads to an open port, so it needs no consent.
+  await run('essaim stack update --redeploy --confirm closed-port:port_web port')
+  assert.equal((await scene.push('port', toCompose('80'))).State, 'complete')
+})
+
+test('after a failed release, the command says that the variable is still stored', async () => {
+  const compose = siteCompose('port.test', '    command: sh -c "${FIRST:-true} && httpd -f -h /www"\n')
+  await scene.push('port', { 'compose.yaml': compose })
+  assert.match(await run('! essaim stack env set --apply port FIRST=false'), /has failed.*stay stored/s)
+})
+
 const STACK = 'a-stack-with-a-long-name'
 const toFiles = (image: string) => ({
   'compose.yaml': `services:

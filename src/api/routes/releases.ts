@@ -21,6 +21,7 @@ import { runDataChecks, type DataCheckDeps } from './data-checks.ts'
 import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
+import { findOpenPorts } from './open-ports.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
 export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages' | 'localNetworkName'> {
@@ -148,7 +149,8 @@ export async function toReleaseRequest(
       throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')
     const { wanted: changed, ...facts } = sent.Services ? await readWanted(ctx, deps, stack, sent) : NOTHING_SENT
     const value = { changed, settingsDigest: sent.SettingsDigest ?? '' }
-    return { ...options, ...facts, target: { $case: 'variables', value } }
+    const openPorts = await findOpenPorts(deps, stack, undefined, ctx.signal)
+    return { ...options, ...facts, openPorts, target: { $case: 'variables', value } }
   }
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
@@ -160,10 +162,11 @@ export async function toReleaseRequest(
       oldVariables: sent.OldVariables,
     }
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)
-    return { ...options, emptyData, target: { $case: 'rollback', value }, warnings: [] }
+    return { ...options, emptyData, openPorts: [], target: { $case: 'rollback', value }, warnings: [] }
   }
   const { wanted, ...facts } = await readWanted(ctx, deps, stack, sent)
-  return { ...options, ...facts, target: { $case: 'wanted', value: wanted } }
+  const openPorts = await findOpenPorts(deps, stack, wanted, ctx.signal)
+  return { ...options, ...facts, openPorts, target: { $case: 'wanted', value: wanted } }
 }
 
 const NOTHING_SENT = { wanted: undefined, emptyData: [], warnings: [] }

@@ -1,6 +1,6 @@
 /** Chooses the ports that tell whether a task without a health check is ready for requests. */
-import { PortProtocol, type ReadyPorts, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { parseRoutes } from '../../shared/http-routes/index.ts'
+import type { ReadyPorts, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { listRoutedPorts, listTargetPorts } from '../../shared/http-routes/index.ts'
 
 /** All tasks of one version share the result. */
 const known = new WeakMap<ServiceSpec, readonly number[]>()
@@ -13,10 +13,7 @@ export function readyPortsOf({ awaitsPorts, jobStatus, spec }: Service): ReadyPo
   return ports.length === 0 ? undefined : { ports }
 }
 
-function findPorts({ annotations, endpoint }: ServiceSpec): readonly number[] {
-  const tcp = (endpoint?.ports ?? []).filter(({ protocol }) => protocol === PortProtocol.TCP)
-  const published = tcp.map(({ targetPort }) => targetPort)
-  const { balancers } = parseRoutes(annotations?.name ?? '', annotations?.labels ?? {}, published)
-  const routed = [...balancers.values()].flatMap((each) => ('port' in each ? each.port : []))
-  return [...new Set(routed.length > 0 ? routed : published)]
+function findPorts(spec: ServiceSpec): readonly number[] {
+  const routed = listRoutedPorts(spec)
+  return routed.length > 0 ? routed : listTargetPorts(spec)
 }

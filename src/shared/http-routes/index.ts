@@ -18,6 +18,7 @@ export { isLimit, parseUser } from './middlewares.ts'
 export type { ClientStrategy, Headers, LimitKey, Middleware } from './middlewares.ts'
 export { escapePattern } from './pattern.ts'
 export { isGuarded } from './plain-routers.ts'
+export { listNewRoutedPorts, listRoutedPorts, listTargetPorts } from './ports.ts'
 export {
   hostOf,
   hostsOf,

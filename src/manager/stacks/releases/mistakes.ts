@@ -1,10 +1,10 @@
 /** Asks before a deployment that is evidently a mistake. An ordinary one must get no question. */
 import { ReleaseState, type Service } from '../../../../proto/gen/objects.ts'
-import type { WantedStack } from '../../../../proto/gen/releases.ts'
+import type { OpenPorts, WantedStack } from '../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { shortCommit } from '../../../shared/api-types/git.ts'
 import type { ReleaseProject } from '../../../shared/api-types/releases.ts'
-import { hostsOf, parseRoutes } from '../../../shared/http-routes/index.ts'
+import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../shared/http-routes/index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, listReleases, listServices } from './records.ts'
 
@@ -15,7 +15,12 @@ const SAME_FOLDER_SHARE = 1 / 4
 const MIN_MARKS = 5
 
 /** Call this when the draft has the new services. @param existing the stack's services before */
-export function askAboutMistakes(draft: Draft, wanted: WantedStack, existing: readonly Service[]): void {
+export function askAboutMistakes(
+  draft: Draft,
+  wanted: WantedStack,
+  existing: readonly Service[],
+  openPorts: readonly OpenPorts[],
+): void {
   const { view, stack } = draft.writer
   const isPreview = view.byName('gitSource', stack).length > 0
   if (isPreview || existing.length === 0) return
@@ -24,6 +29,7 @@ export function askAboutMistakes(draft: Draft, wanted: WantedStack, existing: re
   const after = listServices(view, stack).flatMap(listRoutes)
   askAboutDomains(draft, before, after)
   askAboutOldServices(draft, wanted, before, after)
+  for (const service of existing) askAboutPorts(draft, service, openPorts)
 }
 
 function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: ReleaseProject): void {
@@ -90,4 +96,17 @@ function askAboutOldServices(
     const Text = `${old} is not in the file, but would keep running, and get visitors of ${successors.get(key) ?? ''}; --prune removes it`
     questions.push({ ID: `old-service:${old}`, Text })
   }
+}
+
+/** A route's port changes at once, also for the tasks that run. Visitors would get errors long before a release notices. */
+function askAboutPorts({ writer: { view }, questions }: Draft, before: Service, openPorts: readonly OpenPorts[]): void {
+  const open = openPorts.find(({ serviceId }) => serviceId === before.id)?.ports
+  if (open === undefined) return
+  const added = listNewRoutedPorts(before.spec, view.get('service', before.id)?.spec)
+  const closed = added.find((port) => !open.includes(port))
+  if (closed === undefined) return
+  const name = nameOf(before)
+  const fact = open.length === 0 ? 'accept no connections from outside' : `listen on port ${Math.min(...open)}`
+  const Text = `a route of ${name} would lead to port ${closed}, but its running tasks ${fact}. Visitors would get status 503 until a task opens port ${closed}`
+  questions.push({ ID: `closed-port:${name}`, Text })
 }

@@ -109,7 +109,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   }
   askAboutStrandedVolumes(draft, services)
   draft.warnings.push(...listContainmentWarnings(view, existing, services))
-  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing)
+  if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )

@@ -1,6 +1,6 @@
-/** The calls for `essaim status` and alerts. */
+/** The calls that find problems: for `essaim status`, alerts and the plans of releases. */
 import * as z from 'zod/mini'
-import { listOf, MANAGERS, NOTHING, TEXTS, type CallTable } from './declaration.ts'
+import { ID, listOf, MANAGERS, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
 /** A `NodeReport` of proto/status.proto. `parseNodeReport` (src/shared/problems) shortens and cleans its texts. */
 const REPORT = z.looseObject({
@@ -25,7 +25,17 @@ export const LEDGER = z.object({
   attempts: z.record(z.string(), z.object({ atMs: z.number(), error: z.string() })),
 })
 
+/** Further ports of a container count as closed. */
+export const MAX_OPEN_PORTS = 256
+const OPEN_PORTS = z.object({ serviceId: ID, ports: listOf(z.int().check(z.gte(1), z.lte(65_535)), MAX_OPEN_PORTS) })
+
 export const STATUS_CALLS = {
+  /** The reply has those of the services that run on the node. */
+  'services.open-ports': {
+    callers: MANAGERS,
+    request: z.object({ serviceIds: listOf(ID) }),
+    reply: listOf(OPEN_PORTS),
+  },
   'node.report': { callers: MANAGERS, request: NOTHING, reply: REPORT },
   /** A ledger fits only into a reply, so a caller that has news asks to be called back. */
   'alerts.exchange': { callers: MANAGERS, request: z.object({ callBack: z.boolean() }), reply: LEDGER },
