@@ -35,6 +35,8 @@ const commit = run('git', 'rev-parse', '--short=8', 'HEAD')
 const kept = isTrial ? join(dirname(pageFile), 'results') : join(ROOT, 'out/bench', commit)
 
 const date = new Date().toLocaleDateString('en-GB', { dateStyle: 'long' })
+/** With `--only`, the tables of one page can come from different machines. */
+const machine = `Linux ${os.release()}, ${os.cpus()[0]?.model ?? ''}`
 
 function describeMachine(): string {
   const system = /PRETTY_NAME="(.*)"/.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? ''
@@ -75,7 +77,7 @@ function measure(section: results.Section): readonly Row[] | undefined {
 
 /** Writes the section's plot, and returns its text. */
 function publish(section: results.Section, rows: readonly Row[]): string {
-  const table = `${results.formatRows(rows, section)}\nCommit ${commit}, ${date}, Linux ${os.release()}.\n`
+  const table = `${results.formatRows(rows, section)}\nCommit ${commit}, ${date}, ${machine}.\n`
   const plot = results.plotRows(rows, section)
   if (plot === undefined) return table
   const path = `${PLOTS}/${toFileName(section)}.svg`
