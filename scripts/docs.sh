@@ -13,5 +13,5 @@ if ! cmp -s package-lock.json node_modules/.installed; then
 fi
 node ../scripts/site/main.ts
 node_modules/.bin/vitepress build
-echo 'The site is in out/site.'
+echo 'The site is in out/site. It needs a web server, such as "npm run docs -- --serve".'
 [ $# -eq 0 ] || exec node_modules/.bin/vitepress preview

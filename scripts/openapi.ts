@@ -14,9 +14,11 @@ type Direction = 'input' | 'output'
 
 const FILE = join(import.meta.dirname, '../docs/reference/openapi.yaml')
 const HEADER = '# Written by "npm run generate" from src/shared/api-types/routes. Do not edit it by hand.\n'
-const DESCRIPTION = `The routes that Essaim adds to the Docker Engine API. Call them on a manager.
+const DESCRIPTION = `The routes that Essaim adds to the Docker Engine API. Call them on a manager:
 
-Clients of essaimd's socket are admins. On the port for users, a client shows its certificate, and needs the role in \`x-role\` or a higher one: viewer, deployer, admin.
+    curl --unix-socket /run/essaim.sock http://essaim/status
+
+Clients of essaimd's socket are admins. On the port for users (2376), a client shows its certificate, and needs the route's role (\`x-role\`) or a higher one: viewer, deployer, admin.
 
 In a request's body, names are case-insensitive, and a field that is null counts as absent. Later versions may add fields to replies, and values to their enums.
 `

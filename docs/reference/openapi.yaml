@@ -4,11 +4,12 @@ info:
   title: Essaim
   version: 0.2.0
   description: >
-    The routes that Essaim adds to the Docker Engine API. Call them on a manager.
+    The routes that Essaim adds to the Docker Engine API. Call them on a manager:
 
+        curl --unix-socket /run/essaim.sock http://essaim/status
 
-    Clients of essaimd's socket are admins. On the port for users, a client shows its certificate, and needs the role in
-    `x-role` or a higher one: viewer, deployer, admin.
+    Clients of essaimd's socket are admins. On the port for users (2376), a client shows its certificate, and needs the
+    route's role (`x-role`) or a higher one: viewer, deployer, admin.
 
 
     In a request's body, names are case-insensitive, and a field that is null counts as absent. Later versions may add

@@ -34,7 +34,7 @@ services:
     volumes:
       - db:/var/lib/postgresql/data
     healthcheck:
-      test: pg_isready --host 127.0.0.1
+      test: pg_isready --host 127.0.0.1 --username postgres
       interval: 5s
       start_period: 1m
 

@@ -1,3 +1,3 @@
-import './colours.css'
+import './style.css'
 
 export { default } from 'vitepress/theme'
