@@ -50,6 +50,8 @@ export class SimWorker {
   stopMs = 0
   /** How long it takes to notice that a task has ended. */
   exitReportMs = 0
+  /** How many of the next inspections of a container fail. */
+  failingInspections = 0
   /** With an address, the leader chooses the node for builds and for copies of images. */
   peerAddress = ''
   readonly #around: WorkerContext
@@ -118,6 +120,12 @@ export class SimWorker {
     return this.containers.containers.filter((taskId) => this.containers.isRunning(taskId))
   }
 
+  #inspect(taskId: string): Promise<boolean> {
+    if (this.failingInspections === 0) return Promise.resolve(this.containers.isRunning(taskId))
+    this.failingInspections -= 1
+    return Promise.reject(new Error('too many open files'))
+  }
+
   /** Calls of a dead process never return. */
   #executor(life: number, clock: Clock): Executor {
     const guard = async <T>(action: () => Promise<T>): Promise<T> => {
@@ -151,7 +159,7 @@ export class SimWorker {
                 ? base.wait(signal).finally(() => sleep(clock, this.exitReportMs))
                 : base.wait(signal),
             ),
-          isAlive: () => guard(() => Promise.resolve(this.containers.isRunning(id))),
+          isAlive: () => guard(() => this.#inspect(id)),
           shutdown: (signal) =>
             guard(async () => {
               if (this.stopMs > 0) await sleep(clock, this.stopMs)

@@ -1,6 +1,6 @@
 /** Takes one task through its states, with the controller of an executor. */
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../shared/base/clock.ts'
+import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
@@ -37,6 +37,9 @@ const REMOVE_PAUSES_MS = [200, 1_000, 5_000, 30_000]
 /** The other server may be in any container of the node, so nothing announces its end to this task. */
 const HELD_BACK_RETRY_MS = 500
 
+/** A running task can look dead for a moment, for example while its node has no file descriptors left. */
+const CONFIRM_RETRY_MS = 2_000
+
 export class TaskRunner {
   readonly #components: RunnerComponents
   readonly #controller: TaskController
@@ -51,6 +54,7 @@ export class TaskRunner {
   #operation: AbortController | undefined
   #wake: (() => void) | undefined
   #loop: Promise<void> | undefined
+  #confirmTimer: Timer | undefined
 
   /** @param kept the last status from an earlier process */
   constructor(components: RunnerComponents, task: Task, kept: TaskStatus | undefined) {
@@ -86,7 +90,7 @@ export class TaskRunner {
     void this.#maybeConfirm()
   }
 
-  /** Tells a release that the task is alive. If it is not, the report of its end is the answer. */
+  /** Tells a release that the task is alive. The release waits for that, or for the report of the task's end. */
   async #maybeConfirm(): Promise<void> {
     const { id, needsConfirmation, status } = this.#task
     if (needsConfirmation !== true || status?.isConfirmed === true) return
@@ -97,7 +101,12 @@ export class TaskRunner {
       )
       return false
     })
-    if (isAlive === false || this.#status.state !== TaskState.RUNNING || this.#closed.signal.aborted) return
+    if (this.#status.state !== TaskState.RUNNING || this.#closed.signal.aborted) return
+    this.#confirmTimer?.clear()
+    if (isAlive === false) {
+      this.#confirmTimer = this.#components.clock.after(CONFIRM_RETRY_MS, () => void this.#maybeConfirm())
+      return
+    }
     this.#status = { ...this.#status, isConfirmed: true }
     this.#components.report(id, this.#status)
   }
@@ -111,6 +120,7 @@ export class TaskRunner {
   async #endLoop(): Promise<void> {
     this.#closed.abort(new Error('the worker is stopping'))
     this.#operation?.abort(this.#closed.signal.reason)
+    this.#confirmTimer?.clear()
     this.#wake?.()
     await this.#loop
   }

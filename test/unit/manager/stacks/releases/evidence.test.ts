@@ -156,6 +156,16 @@ test('a crash within the watch fails the release, however late its node reports 
   assert.match(Error!, /exit/)
 })
 
+test('a release completes although its node cannot inspect the new task at first', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { image: 'web:1' } } })
+  const { workers } = scene.cluster
+  for (const worker of workers) worker.failingInspections = 3
+  const { State } = await scene.deploy({ services: { web: { image: 'web:2' } } })
+  assert.equal(State, 'complete')
+  assert.ok(workers.some(({ failingInspections }) => failingInspections === 0))
+})
+
 test('without any request, health decides', async () => {
   assert.equal(await release({ ...STEADY, pagesPerSecond: 0 }, FAST, () => Infinity), 'complete')
 })
