@@ -214,6 +214,7 @@ async function measure(size: Size): Promise<readonly Row[]> {
   await cluster.formSwarm(MANAGERS)
   const leader = await leaderAmong(cluster.hosts.slice(0, MANAGERS.length))
   await cluster.importDemoImage('demo:1', [leader])
+  await essaim(leader, ['http', 'enable'])
   const services = createServices(size)
   const cpuBefore = cluster.hosts.map((host) => readUse(host).cpuSeconds)
   const start = await time('deploy all stacks', async () => {
@@ -224,6 +225,8 @@ async function measure(size: Size): Promise<readonly Row[]> {
     await untilRunning(cluster.hosts, size.tasks)
   })
   const work = describeWork('deploy', cluster.hosts, cpuBefore)
+  for (const { name, host } of cluster.hosts)
+    assert.ok(findProcesses(host.pids(), /^\S*haproxy/).length > 0, `${name} runs no HAProxy`)
   await using browser = await TestBrowser.start()
   using dashboard = await LocalDashboard.start(['-H', `unix://${leader.socket}`])
   const page = await browser.open(await dashboard.link())
