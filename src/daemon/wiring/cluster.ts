@@ -188,6 +188,7 @@ export function createAgent(
   { images, engine, collection, node, ...needs }: AgentNeeds,
 ): ClusterWorker {
   const createExecutor = containerExecutor({
+    logger,
     engine,
     images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
     peers: createBlobSources(needs.peers, clock),

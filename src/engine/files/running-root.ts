@@ -58,12 +58,14 @@ export class RunningRoot implements Disposable {
 
   /** Opens an entry of the first process in /proc. */
   #open(entry: string, flags: number): number {
+    using opened = new DisposableStack()
     const fd = this.#ask((pid) => openSync(`/proc/${pid}/${entry}`, flags))
+    opened.adopt(fd, closeSync)
     // The pid may belong to another process now.
     const { process } = this.#container.progress
-    if (process !== undefined && isAlive(process)) return fd
-    closeSync(fd)
-    throw this.#notRunning()
+    if (process === undefined || !isAlive(process)) throw this.#notRunning()
+    opened.move()
+    return fd
   }
 
   /** Reads from /proc, where the process may disappear at any time. */

@@ -5,6 +5,7 @@
  * no end is missed.
  */
 import { isAlive, signalProcess } from '../../runtime/container/index.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { ProcessIdentity } from '../../runtime/container/index.ts'
@@ -30,7 +31,11 @@ export class EndWatch {
 
   /** Checks all running containers. Call this every few seconds. */
   checkAll(): void {
-    for (const container of this.#context.directory.all()) if (container.running) this.#check(container)
+    try {
+      for (const container of this.#context.directory.all()) if (container.running) this.#check(container)
+    } catch (error) {
+      this.#context.options.logger.warn({ reason: messageOf(error) }, 'cannot check whether containers have ended')
+    }
   }
 
   #check(container: Container): void {

@@ -104,8 +104,8 @@ export class SocketHolder {
     input.on('error', (error) =>
       this.#o.logger.warn({ error }, 'the process that holds DNS sockets exited during its start'),
     )
-    this.#holder = child.pid === undefined ? undefined : identify(child.pid)
     try {
+      this.#holder = child.pid === undefined ? undefined : identify(child.pid)
       if (this.#holder !== undefined) writeFileSync(this.#file, JSON.stringify(this.#holder))
     } catch (thrown) {
       this.#holder = undefined

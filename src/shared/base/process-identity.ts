@@ -1,6 +1,11 @@
-/** Identifies a process across restarts of the daemon. A pid alone is not enough, because the kernel reuses pids. */
+/**
+ * Identifies a process across restarts of the daemon. A pid alone is not enough, because the kernel reuses pids.
+ *
+ * Each function that looks at a process throws unavailable `process-unreadable` if it cannot, for example without free
+ * file descriptors. That must never count as an end: a second database server would start beside the first.
+ */
 import { readFileSync } from 'node:fs'
-import { systemErrorCode } from './errors.ts'
+import { messageOf, systemErrorCode, unavailable } from './errors.ts'
 
 export interface ProcessIdentity {
   readonly pid: number
@@ -55,8 +60,10 @@ function readStat(pid: number): ProcessStat | undefined {
   let text: string
   try {
     text = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  } catch {
-    return undefined
+  } catch (cause) {
+    const code = systemErrorCode(cause)
+    if (code === 'ENOENT' || code === 'ESRCH') return undefined
+    throw unavailable('process-unreadable', `cannot tell whether process ${pid} runs: ${messageOf(cause)}`, { cause })
   }
   // The program's name in parentheses may itself contain spaces and parentheses.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')

@@ -2,8 +2,17 @@
 import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task, type Volume } from '../../../proto/gen/objects.ts'
-import type { Clock } from '../../shared/base/clock.ts'
-import { EssaimError, explainError, hasClass, hasCode, notFound, unavailable } from '../../shared/base/errors.ts'
+import { sleep, type Clock } from '../../shared/base/clock.ts'
+import {
+  EssaimError,
+  explainError,
+  hasClass,
+  hasCode,
+  messageOf,
+  notFound,
+  unavailable,
+} from '../../shared/base/errors.ts'
+import type { Logger } from '../../shared/base/logger.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
@@ -67,6 +76,7 @@ export type TaskEngine = Pick<
 
 export interface ControllerComponents {
   readonly clock: Clock
+  readonly logger: Logger
   readonly engine: TaskEngine
   readonly images: TaskImages
   /** Limits parallel starts, because they use processor time, unlike pulls and waits. */
@@ -88,6 +98,7 @@ export interface ControllerComponents {
 
 const NEVER_STARTED = '0001-01-01'
 const DEFAULT_GRACE_NS = 10e9
+const STOP_RETRY_MS = 2_000
 /** As the engine reports it for a container that has ended with its machine. */
 const LOST_WITH_NODE: Exit = { exitCode: 255, error: NODE_WENT_DOWN }
 const LOST_CLIENT: Exit = { exitCode: 0, error: 'lost its client, because essaimd on its node has restarted' }
@@ -373,12 +384,20 @@ class ContainerController {
     if (container !== undefined) await this.#stop(container.Id)
   }
 
+  /** Waits while the node cannot see the process. An error would end the task, and leave its container running. */
   async #stop(id: string): Promise<void> {
+    const { engine, clock, logger } = this.#components
     const graceNs = containerSpec(this.#task()).stopGracePeriodNs ?? DEFAULT_GRACE_NS
-    try {
-      await this.#components.engine.stopContainer(id, { timeoutSeconds: Math.ceil(graceNs / 1e9) })
-    } catch (error) {
-      if (!hasClass(error, 'not-found', 'not-modified')) throw error
+    for (;;) {
+      try {
+        await engine.stopContainer(id, { timeoutSeconds: Math.ceil(graceNs / 1e9) })
+        return
+      } catch (error) {
+        if (hasClass(error, 'not-found', 'not-modified')) return
+        if (!hasCode(error, 'process-unreadable')) throw error
+        logger.warn({ taskId: this.#task().id, error: messageOf(error) }, 'cannot stop a task yet')
+      }
+      await sleep(clock, STOP_RETRY_MS)
     }
   }
 

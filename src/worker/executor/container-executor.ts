@@ -1,6 +1,7 @@
 /** Runs tasks as containers of this node's engine. */
 import { availableParallelism } from 'node:os'
 import pLimit from 'p-limit'
+import type { Logger } from '../../shared/base/logger.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { ExecutorContext } from '../contract.ts'
 import {
@@ -17,6 +18,7 @@ const CREATIONS_AT_ONCE = 8
 const TASK_LABEL = 'com.docker.swarm.task.id'
 
 export interface ContainerExecutorComponents {
+  readonly logger: Logger
   readonly engine: TaskEngine
   readonly images: TaskImages
   /**
@@ -42,6 +44,7 @@ export function containerExecutor(
   return (context) => {
     const controllers: ControllerComponents = {
       clock: context.clock,
+      logger: components.logger,
       engine: components.engine,
       images: components.images,
       creations: pLimit(CREATIONS_AT_ONCE),

@@ -37,7 +37,7 @@ const REMOVE_PAUSES_MS = [200, 1_000, 5_000, 30_000]
 /** The other server may be in any container of the node, so nothing announces its end to this task. */
 const HELD_BACK_RETRY_MS = 500
 
-/** A running task can look dead for a moment, for example while its node has no file descriptors left. */
+/** An inspection can fail for a moment, for example while the node has no file descriptors left. */
 const CONFIRM_RETRY_MS = 2_000
 
 export class TaskRunner {

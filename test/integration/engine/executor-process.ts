@@ -58,7 +58,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
   made.engine = engine
   await engine.start()
   await images.import(createReadStream(busyboxArchive(place, 'compliance')), { reference: 'busybox:latest' })
-  const executor = containerExecutor({ engine, images })({
+  const executor = containerExecutor({ engine, images, logger })({
     clock: systemClock(),
     dependencies: new DependencyStore(),
     node: () => ({ id: 'node1', hostname: 'host1', os: 'linux', architecture: 'x86_64' }),
