@@ -1,5 +1,6 @@
 /** The `essaimd` program. */
 import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { logBestEffortTo } from '../shared/base/best-effort.ts'
 import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
 import { systemClock } from '../shared/base/clock.ts'
 import { libc } from '../shared/base/libc.ts'
@@ -34,6 +35,7 @@ async function main(): Promise<void> {
   // A core dump would put secrets on the disk. Unlike a limit, this setting is not inherited by containers.
   libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
   const logger = createLogger({ level: configuration.logLevel })
+  logBestEffortTo(logger)
   for (const warning of configuration.warnings) logger.warn({}, warning)
   applyProxies(configuration.proxies, logger)
   const pidFile = claimPidFile(configuration.pidFile)

@@ -13,6 +13,7 @@ import path from 'node:path'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { LocalManagerService } from '../../../proto/gen/local.ts'
+import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
@@ -76,6 +77,7 @@ async function main(): Promise<void> {
   if (values.config === undefined) throw new Error('--config is required')
   const configuration = await readManagerConfiguration(values.config)
   const logger = createLogger({ level: configuration.logLevel })
+  logBestEffortTo(logger)
   await serve(configuration, logger, values['force-new-cluster'])
 }
 
