@@ -13,7 +13,7 @@ const ABSENT = ['ENOENT', 'ENOTDIR']
 /** An open file fails with ESRCH once its process has exited, and with ENODEV once its cgroup is removed. */
 const ABSENT_IN_KERNEL = [...ABSENT, 'ESRCH', 'ENODEV']
 
-export type Reading<T> =
+export type ReadResult<T> =
   | { readonly state: 'found'; readonly value: T }
   | { readonly state: 'absent'; readonly value?: undefined }
   | { readonly state: 'corrupt'; readonly value?: undefined; readonly reason: string }
@@ -25,16 +25,16 @@ export type Reading<T> =
 export type RecordParser<T> = (text: string, bytes: Buffer) => T | undefined
 
 /** Reads and parses a record. @throws the system's error if the file may exist, but cannot be read */
-export function readRecord<T>(path: string, parse: RecordParser<T>): Reading<T> {
-  return toReading(readBytesIfPresent(path), parse)
+export function readRecord<T>(path: string, parse: RecordParser<T>): ReadResult<T> {
+  return toResult(readBytesIfPresent(path), parse)
 }
 
 /** Does the same as `readRecord`, off the main thread. */
-export async function readRecordAsync<T>(path: string, parse: RecordParser<T>): Promise<Reading<T>> {
-  return toReading(await readFile(path).catch(ignoreErrno(...ABSENT)), parse)
+export async function readRecordAsync<T>(path: string, parse: RecordParser<T>): Promise<ReadResult<T>> {
+  return toResult(await readFile(path).catch(ignoreErrno(...ABSENT)), parse)
 }
 
-function toReading<T>(bytes: Buffer | undefined, parse: RecordParser<T>): Reading<T> {
+function toResult<T>(bytes: Buffer | undefined, parse: RecordParser<T>): ReadResult<T> {
   if (bytes === undefined) return { state: 'absent' }
   try {
     const value = parse(bytes.toString(), bytes)
