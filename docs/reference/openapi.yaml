@@ -4492,6 +4492,7 @@ components:
         - majority-at-risk
         - node-down
         - node-fault
+        - node-condition
         - network
         - subnet-overlap
         - disk-full

@@ -21,6 +21,7 @@ import {
   Config,
   Network,
   Node,
+  NodeCondition,
   NodeDescription,
   NodeRole,
   PortConfig,
@@ -83,6 +84,17 @@ export interface HeartbeatRequest {
   /** With "", the agent only asks whether this manager has a leader. */
   readonly sessionId: string;
   readonly programmedSequence: number;
+  /** Sent every few seconds, and after a change. */
+  readonly health?: HealthReport | undefined;
+}
+
+/** Travels with the heartbeats, because they continue while a hung disk blocks the rest of essaimd. */
+export interface HealthReport {
+  readonly conditions: readonly NodeCondition[];
+  /** Time since the node last checked its conditions. */
+  readonly ageMs: number;
+  /** The node's clock when it sent this. */
+  readonly wallMs: number;
 }
 
 export interface HeartbeatReply {
@@ -422,6 +434,7 @@ export interface RelayLiveness {
 export interface RelayLiveness_Beat {
   readonly nodeId: string;
   readonly sessionId: string;
+  readonly health?: HealthReport | undefined;
 }
 
 export interface RelayDescription {
@@ -854,7 +867,7 @@ export const ProgrammedAck = {
 };
 
 function createBaseHeartbeatRequest(): HeartbeatRequest {
-  return { sessionId: "", programmedSequence: 0 };
+  return { sessionId: "", programmedSequence: 0, health: undefined };
 }
 
 export const HeartbeatRequest = {
@@ -864,6 +877,9 @@ export const HeartbeatRequest = {
     }
     if (message.programmedSequence !== 0) {
       writer.uint32(24).int64(message.programmedSequence);
+    }
+    if (message.health !== undefined) {
+      HealthReport.encode(message.health, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -889,6 +905,13 @@ export const HeartbeatRequest = {
 
           message.programmedSequence = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.health = HealthReport.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -905,6 +928,76 @@ export const HeartbeatRequest = {
     const message = createBaseHeartbeatRequest() as any;
     message.sessionId = object.sessionId ?? "";
     message.programmedSequence = object.programmedSequence ?? 0;
+    message.health = (object.health !== undefined && object.health !== null)
+      ? HealthReport.fromPartial(object.health)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseHealthReport(): HealthReport {
+  return { conditions: [], ageMs: 0, wallMs: 0 };
+}
+
+export const HealthReport = {
+  encode(message: HealthReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.conditions) {
+      NodeCondition.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.ageMs !== 0) {
+      writer.uint32(16).int64(message.ageMs);
+    }
+    if (message.wallMs !== 0) {
+      writer.uint32(24).int64(message.wallMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HealthReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHealthReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.conditions.push(NodeCondition.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.ageMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.wallMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HealthReport>): HealthReport {
+    return HealthReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HealthReport>): HealthReport {
+    const message = createBaseHealthReport() as any;
+    message.conditions = object.conditions?.map((e) => NodeCondition.fromPartial(e)) || [];
+    message.ageMs = object.ageMs ?? 0;
+    message.wallMs = object.wallMs ?? 0;
     return message;
   },
 };
@@ -3894,7 +3987,7 @@ export const RelayLiveness = {
 };
 
 function createBaseRelayLiveness_Beat(): RelayLiveness_Beat {
-  return { nodeId: "", sessionId: "" };
+  return { nodeId: "", sessionId: "", health: undefined };
 }
 
 export const RelayLiveness_Beat = {
@@ -3904,6 +3997,9 @@ export const RelayLiveness_Beat = {
     }
     if (message.sessionId !== "") {
       writer.uint32(18).string(message.sessionId);
+    }
+    if (message.health !== undefined) {
+      HealthReport.encode(message.health, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -3929,6 +4025,13 @@ export const RelayLiveness_Beat = {
 
           message.sessionId = reader.string();
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.health = HealthReport.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -3945,6 +4048,9 @@ export const RelayLiveness_Beat = {
     const message = createBaseRelayLiveness_Beat() as any;
     message.nodeId = object.nodeId ?? "";
     message.sessionId = object.sessionId ?? "";
+    message.health = (object.health !== undefined && object.health !== null)
+      ? HealthReport.fromPartial(object.health)
+      : undefined;
     return message;
   },
 };

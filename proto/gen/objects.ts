@@ -1598,6 +1598,22 @@ export interface NodeStatus {
    * restarting.
    */
   readonly restartGraceMs: number;
+  /** Absent while there are none, and before feature level 9. Read them with `listConditions`. */
+  readonly conditions?: NodeStatus_Conditions | undefined;
+}
+
+export interface NodeStatus_Conditions {
+  readonly items: readonly NodeCondition[];
+}
+
+/** Something that keeps a live node from working properly. See docs/design/conditions.md. */
+export interface NodeCondition {
+  /** One of the kinds in src/shared/causes/conditions.ts. */
+  readonly kind: string;
+  /** The node's own words, such as the error of a system call; may be "". */
+  readonly detail: string;
+  /** When the leader first stored it. Nodes do not set this. */
+  readonly sinceMs?: number | undefined;
 }
 
 export interface ManagerStatus {
@@ -13000,7 +13016,7 @@ export const NodeDescription_Addresses = {
 };
 
 function createBaseNodeStatus(): NodeStatus {
-  return { state: 0, message: "", address: "", restartGraceMs: 0 };
+  return { state: 0, message: "", address: "", restartGraceMs: 0, conditions: undefined };
 }
 
 export const NodeStatus = {
@@ -13016,6 +13032,9 @@ export const NodeStatus = {
     }
     if (message.restartGraceMs !== 0) {
       writer.uint32(32).int64(message.restartGraceMs);
+    }
+    if (message.conditions !== undefined) {
+      NodeStatus_Conditions.encode(message.conditions, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -13055,6 +13074,13 @@ export const NodeStatus = {
 
           message.restartGraceMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.conditions = NodeStatus_Conditions.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13073,6 +13099,121 @@ export const NodeStatus = {
     message.message = object.message ?? "";
     message.address = object.address ?? "";
     message.restartGraceMs = object.restartGraceMs ?? 0;
+    message.conditions = (object.conditions !== undefined && object.conditions !== null)
+      ? NodeStatus_Conditions.fromPartial(object.conditions)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseNodeStatus_Conditions(): NodeStatus_Conditions {
+  return { items: [] };
+}
+
+export const NodeStatus_Conditions = {
+  encode(message: NodeStatus_Conditions, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.items) {
+      NodeCondition.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeStatus_Conditions {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeStatus_Conditions() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.items.push(NodeCondition.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeStatus_Conditions>): NodeStatus_Conditions {
+    return NodeStatus_Conditions.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeStatus_Conditions>): NodeStatus_Conditions {
+    const message = createBaseNodeStatus_Conditions() as any;
+    message.items = object.items?.map((e) => NodeCondition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseNodeCondition(): NodeCondition {
+  return { kind: "", detail: "", sinceMs: undefined };
+}
+
+export const NodeCondition = {
+  encode(message: NodeCondition, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.kind !== "") {
+      writer.uint32(10).string(message.kind);
+    }
+    if (message.detail !== "") {
+      writer.uint32(18).string(message.detail);
+    }
+    if (message.sinceMs !== undefined) {
+      writer.uint32(24).int64(message.sinceMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeCondition {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeCondition() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.detail = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.sinceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeCondition>): NodeCondition {
+    return NodeCondition.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeCondition>): NodeCondition {
+    const message = createBaseNodeCondition() as any;
+    message.kind = object.kind ?? "";
+    message.detail = object.detail ?? "";
+    message.sinceMs = object.sinceMs ?? undefined;
     return message;
   },
 };

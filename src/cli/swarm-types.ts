@@ -1,4 +1,5 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
+import type { Node } from '../shared/api-types/cluster.ts'
 import type { ServiceAutomation } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
 import type { Replies } from '../shared/api-types/calls.ts'
@@ -58,7 +59,7 @@ export interface NodeObject extends Versioned {
       readonly CertIssuerPublicKey?: string
     }
   }
-  readonly Status: { readonly State: string; readonly Message?: string; readonly Addr?: string }
+  readonly Status: Node['Status']
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string; readonly Addr: string }
 }
 

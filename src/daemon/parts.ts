@@ -9,6 +9,7 @@ import { createBuilder } from '../engine/build/index.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
+import { NodeConditions } from './conditions/node-conditions.ts'
 import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
@@ -68,6 +69,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const { dataRoot } = configuration
   const eventLog = new EventLog(basics, join(dataRoot, 'events'))
   const bus = createEventBus(clock, eventLog)
+  const conditions = new NodeConditions({ ...basics, report: (list) => node.worker()?.reportConditions(list) })
   const devices = new DeviceCatalog(configuration.cdiFolders)
   const plugins = local.createPlugins(basics, {
     bus,
@@ -113,7 +115,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
 
   const events = { eventLog, bus }
   const containers = { devices, plugins, plane, volumes, images, attachments, engine }
-  return { machine, node, describe, ...events, ...containers, builder, buildkit, collection, disk, proxy }
+  return { machine, node, describe, ...events, ...containers, builder, buildkit, collection, disk, conditions, proxy }
 }
 
 /** Creates what makes the machine a member of a swarm. */
@@ -171,6 +173,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const features: readonly NodePart[] = [
     parts.attachments,
     parts.collection,
+    parts.conditions,
     parts.clusterEvents,
     usage,
     metrics,

@@ -1,6 +1,6 @@
 /** What the worker needs from the daemon, and what it offers to it. */
 import type { ManagerAddress, NodePeer } from '../../proto/gen/dispatcher.ts'
-import type { Node, NodeDescription } from '../../proto/gen/objects.ts'
+import type { Node, NodeDescription, NodeCondition } from '../../proto/gen/objects.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -92,6 +92,8 @@ export interface NodeWorker extends Startable {
   node(): Node | undefined
   /** Sends a new description to the managers. Call this when the node's resources, labels or addresses have changed. */
   descriptionChanged(): Promise<void>
+  /** Sends the node's conditions. Call this every few seconds: when the calls stop, the managers assume a hung disk. */
+  reportConditions(conditions: readonly NodeCondition[]): void
   /** Ends the session and opens another one with the current credentials. */
   reconnect(reason: string): void
   /** Delays the next session by this time. The current one continues. */

@@ -1,7 +1,13 @@
 /** Combines the agent, the assignments, the tasks and the node's network. */
 import { join } from 'node:path'
 import type { Assignments, ManagerAddress, Welcome, NodePeer } from '../../proto/gen/dispatcher.ts'
-import { TaskState, type Node, type NodeDescription, type TaskStatus } from '../../proto/gen/objects.ts'
+import {
+  TaskState,
+  type Node,
+  type NodeDescription,
+  type TaskStatus,
+  type NodeCondition,
+} from '../../proto/gen/objects.ts'
 import type { Timer } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
 import { Agent } from './agent/agent.ts'
@@ -242,6 +248,10 @@ class TaskWorker implements NodeWorker {
   async descriptionChanged(): Promise<void> {
     const description = await this.#describe()
     this.#agent?.described(description)
+  }
+
+  reportConditions(conditions: readonly NodeCondition[]): void {
+    this.#agent?.reportConditions(conditions)
   }
 
   async #describe(): Promise<NodeDescription> {

@@ -62,6 +62,7 @@ export function describeService(service: Service, problems: readonly Problem[] =
 export function describeNode({ Status, Spec, ManagerStatus }: Node): Description {
   if (Status.State === 'down') return { tone: Spec.Availability === 'drain' ? 'idle' : 'danger', text: 'Down' }
   if (Status.State !== 'ready') return { tone: 'busy', text: 'Connecting' }
+  if (Status.Conditions !== undefined) return { tone: 'warning', text: 'Unhealthy' }
   if (ManagerStatus?.Reachability === 'unreachable') return { tone: 'warning', text: 'Manager unreachable' }
   if (Spec.Availability === 'drain') return { tone: 'idle', text: 'Drained' }
   if (Spec.Availability === 'pause') return { tone: 'idle', text: 'Paused' }

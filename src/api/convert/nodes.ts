@@ -12,6 +12,7 @@ import {
   type Node,
   type NodeDescription,
 } from '../../../proto/gen/objects.ts'
+import { CONDITIONS, listConditions } from '../../shared/causes/conditions.ts'
 
 const ROLES: ReadonlyMap<string, NodeRole> = new Map<string, NodeRole>([
   ['worker', NodeRole.WORKER],
@@ -69,7 +70,11 @@ export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
 
 export function apiNode(node: Node): ApiNode {
   const problems = node.status?.state === NodeState.READY ? node.description?.networkProblems : undefined
-  const message = node.status?.message || (problems?.join('. ') ?? '')
+  const current = node.status?.state === NodeState.DOWN ? [] : listConditions(node)
+  const conditions = current.map(({ kind }) => ({ Kind: kind, Message: CONDITIONS[kind].text }))
+  // Docker's client shows only the message.
+  const sentences = conditions.map(({ Message }) => `${node.description?.hostname ?? node.id} ${Message}`)
+  const message = node.status?.message || [...sentences, ...(problems ?? [])].join('. ')
   return {
     ID: node.id,
     Version: { Index: node.meta?.version ?? 0 },
@@ -86,6 +91,7 @@ export function apiNode(node: Node): ApiNode {
       State: STATES.get(node.status?.state ?? NodeState.UNKNOWN) ?? 'unknown',
       ...(message === '' ? {} : { Message: message }),
       ...(node.status?.address ? { Addr: node.status.address } : {}),
+      ...(conditions.length > 0 ? { Conditions: conditions } : {}),
     },
     ...managerStatus(node),
   }

@@ -27,6 +27,7 @@ const SHARED_KINDS: readonly string[] = [
   'no-majority',
   'majority-at-risk',
   'node-down',
+  'node-condition',
   'network',
   'disk-full',
   'proxy',

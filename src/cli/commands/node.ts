@@ -45,11 +45,13 @@ const ls: CommandSpec = {
       Self: ['', (node) => node.ID === info.Swarm.NodeID],
       Hostname: ['HOSTNAME', (node) => node.Description.Hostname],
       Status: ['STATUS', (node) => capitalised(node.Status.State)],
+      Conditions: ['CONDITIONS', (node) => node.Status.Conditions?.map(({ Kind }) => Kind).join(',') ?? ''],
       Availability: ['AVAILABILITY', (node) => capitalised(node.Spec.Availability)],
       ManagerStatus: ['MANAGER STATUS', formatManagerStatus],
       EngineVersion: ['ENGINE VERSION', (node) => node.Description.Engine?.EngineVersion ?? ''],
       TLSStatus: ['TLS STATUS', (node) => formatTlsStatus(node.Description.TLSInfo, info.Swarm.Cluster?.TLSInfo)],
     }
+    const conditionsColumn = nodes.some(({ Status }) => Status.Conditions) ? '\t{{.Conditions}}' : ''
     nodes.sort((a, b) => a.Description.Hostname.localeCompare(b.Description.Hostname, 'en', { numeric: true }))
     cli.stdout.write(
       renderListing(nodes, {
@@ -61,7 +63,7 @@ const ls: CommandSpec = {
               options['format'] === undefined ? `${node.ID}${node.ID === info.Swarm.NodeID ? ' *' : ''}` : node.ID,
           ],
         },
-        columns: '{{.ID}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}',
+        columns: `{{.ID}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}${conditionsColumn}`,
         format: options['format'] as string | undefined,
         quiet: options['quiet'] === true ? (node) => node.ID : undefined,
       }),

@@ -11,6 +11,7 @@ import type {
   ManagerList,
   RelayDown,
   RelayUp,
+  HealthReport,
 } from '../../../proto/gen/dispatcher.ts'
 import { NodeRole, type Cluster, type Node, type NodeDescription } from '../../../proto/gen/objects.ts'
 import type { Timer } from '../../shared/base/clock.ts'
@@ -24,6 +25,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { requireSupported } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { parseConditions } from '../../shared/causes/conditions.ts'
 import type { Commit } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
@@ -444,15 +446,16 @@ class ManagerDispatcher implements Dispatcher {
     const session = this.#sessions.get(request.sessionId)
     if (request.sessionId !== '' && session?.nodeId !== caller.nodeId) return 'unknown-session'
     if (session !== undefined) {
-      this.#heard(session)
+      const { health } = request
+      this.#heard(session, health && { ...health, conditions: parseConditions(health.conditions) })
       if (session.programmed(request.programmedSequence)) this.#outbox.programmedChanged()
     }
     return this.#problem()
   }
 
-  #heard(session: AgentSession): void {
+  #heard(session: AgentSession, health?: HealthReport): void {
     session.heardMs = this.#components.clock.monotonicMs()
-    this.#outbox.beat(session)
+    this.#outbox.beat(session, health)
   }
 
   /** Returns why this manager cannot serve agents well; '' if it can. */

@@ -11,6 +11,7 @@ import {
   type RelayLiveness_Beat,
   type RelayUp,
   type StatusBatch,
+  type HealthReport,
 } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../proto/gen/usage.ts'
@@ -176,8 +177,8 @@ export class RelayOutbox {
     })
   }
 
-  beat(session: RelayedSession): void {
-    this.#beats.set(session.nodeId, { nodeId: session.nodeId, sessionId: session.id })
+  beat({ nodeId, id: sessionId }: RelayedSession, health?: HealthReport): void {
+    this.#beats.set(nodeId, { ...this.#beats.get(nodeId), nodeId, sessionId, ...(health && { health }) })
   }
 
   statuses(session: RelayedSession, batch: StatusBatch): void {

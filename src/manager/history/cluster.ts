@@ -2,6 +2,7 @@
 import { NodeAvailability, NodeRole, NodeState, TaskState, type Node } from '../../../proto/gen/objects.ts'
 import type { HistoryEvent, HistoryLevel } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { CONDITIONS, hasCondition, listConditions } from '../../shared/causes/conditions.ts'
 import { HEARTBEAT_FAILURE, type NetworkProblem, listNetworkProblems } from '../../shared/causes/nodes.ts'
 import type { Change, ReadView } from '../store/index.ts'
 
@@ -22,7 +23,11 @@ export function describeNode({ type, object, previous }: Change<'node'>, view: R
   const about = { Kind: 'node', Node: name } as const
   if (type === 'remove') return toEvents([['info', `The node ${name} was removed`]], about)
   if (previous?.description === undefined) return toEvents([['info', `The node ${name} joined`]], about)
-  const sentences = [...describeNodeState(previous, object, view), ...describeNodeHealth(previous, object, view)]
+  const sentences = [
+    ...describeNodeState(previous, object, view),
+    ...describeConditions(previous, object),
+    ...describeNodeHealth(previous, object, view),
+  ]
   return toEvents(
     sentences.map(([level, text]) => [level, `The node ${name} ${text}`]),
     about,
@@ -52,14 +57,18 @@ function* describeNodeState(before: Node, { id, status, spec, role }: Node, view
   if (role !== before.role) yield ['info', `became a ${role === NodeRole.MANAGER ? 'manager' : 'worker'}`]
 }
 
+function* describeConditions(before: Node, after: Node): Generator<Sentence> {
+  for (const { kind } of listConditions(after)) if (!hasCondition(before, kind)) yield ['error', CONDITIONS[kind].text]
+  for (const { kind } of listConditions(before))
+    if (!hasCondition(after, kind)) yield ['info', CONDITIONS[kind].clearedText]
+}
+
 function* describeNodeHealth(
   { description: before }: Node,
   { description: after }: Node,
   view: ReadView,
 ): Generator<Sentence> {
   if (before === undefined || after === undefined) return
-  if (after.diskNearlyFull !== before.diskNearlyFull)
-    yield after.diskNearlyFull ? ['error', 'has a nearly full disk'] : ['info', 'has enough disk space again']
   const known = new Set(before.networkProblems)
   for (const problem of after.networkProblems.filter((each) => !known.has(each)).slice(0, MAX_NETWORK_PROBLEMS))
     yield ['warning', `reports: ${problem}`]

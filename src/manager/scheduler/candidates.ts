@@ -6,6 +6,7 @@
  * Building the list takes O(n) for n nodes. Afterwards each change in the node table's journal takes O(log n), however
  * many tasks use the list.
  */
+import { listConditions, findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { nodeAttribute } from '../constraint/index.ts'
 import { Branch } from './branches.ts'
 import {
@@ -18,7 +19,7 @@ import {
 } from '../placement/index.ts'
 import type { IndexedHeap } from './heap.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
-import { scanNodes } from './scan.ts'
+import { scanNodes, type ScanQuery } from './scan.ts'
 import type { ServiceFacts, Strategy } from './strategies.ts'
 import { ACCEPTED, Verdicts } from './verdicts.ts'
 
@@ -26,6 +27,17 @@ import { ACCEPTED, Verdicts } from './verdicts.ts'
 const REBUILD_SHARE = 0.5
 /** Extra space for nodes that join, as a share of the existing nodes. */
 const SPARE_SHARE = 0.1
+
+/**
+ * Keeps nodes with a condition out of the list, whatever their rank or branch. It is the last check, so the nodes that
+ * it refuses could run the task: see `lastResort`.
+ */
+const HEALTHY: NodeCheck = {
+  kind: 'unavailable',
+  passes: ({ node }) => listConditions(node).length === 0,
+  explain: (nodes) => `${nodes} unhealthy`,
+  skipsBoundTasks: true,
+}
 
 export interface CandidateOptions {
   readonly requirement: Requirement
@@ -68,7 +80,7 @@ export class Candidates {
   constructor(table: NodeTable, options: CandidateOptions) {
     this.#table = table
     this.#options = options
-    this.#checks = checksFor(options.requirement, options.cluster)
+    this.#checks = [...checksFor(options.requirement, options.cluster), HEALTHY]
     const { cpu, memory } = options.requirement
     this.#facts = { cpu, memory, replicas: options.replicas, nodesInUse: Number.MAX_SAFE_INTEGER }
   }
@@ -91,12 +103,25 @@ export class Candidates {
    */
   scan(service: ServiceSize): NodeEntry | undefined {
     this.#scannedAt = this.#table.sequence
+    return this.#scanFor(service, (entry, tasks) => this.#refusedBy(entry, tasks) === ACCEPTED)
+  }
+
+  /** Returns the best node with a condition, for a task that no healthy node can take. */
+  lastResort(service: ServiceSize): NodeEntry | undefined {
+    const check = this.#checks.indexOf(HEALTHY)
+    if (this.#refusals[check] === 0) return undefined
+    const fits: ScanQuery['accepts'] = (entry, tasks) => this.#refusedBy(entry, tasks) === check
+    const starts: ScanQuery['accepts'] = (entry, tasks) => fits(entry, tasks) && !findBlockingCondition(entry.node)
+    return this.#scanFor(service, starts) ?? this.#scanFor(service, fits)
+  }
+
+  #scanFor(service: ServiceSize, accepts: ScanQuery['accepts']): NodeEntry | undefined {
     const { requirement, strategy, failures } = this.#options
     const facts = this.#factsOf(service)
     return scanNodes(this.#table, {
       serviceId: service.id,
       spreadOver: requirement.spreadOver,
-      accepts: (entry, tasks) => this.#refusedBy(entry, tasks) === ACCEPTED,
+      accepts,
       score: (entry, tasks) => strategy(entry, tasks, facts),
       failures: failures(),
     })

@@ -263,7 +263,8 @@ export class SchedulerCore {
     this.#candidateCount += candidates.size - before
     for (let next = group.first(); next !== undefined; next = group.first()) {
       if (assignments.length >= limit) return
-      const entry = shares ? candidates.bestFor(service) : candidates.best()
+      const healthy = shares ? candidates.bestFor(service) : candidates.best()
+      const entry = healthy ?? candidates.lastResort(service)
       if (entry === undefined) {
         const reason = shares ? candidates.explainFor(service) : candidates.explain()
         group.stuckAt = this.#table.sequence

@@ -112,6 +112,12 @@ export interface Node extends ObjectMeta {
     }
     readonly TLSInfo: TlsInfo
   }
-  readonly Status: { readonly State: string; readonly Message?: string; readonly Addr?: string }
+  readonly Status: {
+    readonly State: string
+    readonly Message?: string
+    readonly Addr?: string
+    /** Essaim only: why a live node cannot work properly. Each message continues a sentence that begins with its name. */
+    readonly Conditions?: readonly { readonly Kind: string; readonly Message: string }[]
+  }
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string; readonly Addr: string }
 }

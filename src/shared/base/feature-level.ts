@@ -16,6 +16,9 @@ export const OLDEST_LEVEL = 7
 /** Needed for the causes of tasks, updates and releases, and `ReleaseStep.lost_dependency`, which an earlier build drops. */
 export const CAUSES_LEVEL = 8
 
+/** Needed for `NodeStatus.conditions`, and for all that the managers do about them. */
+export const CONDITIONS_LEVEL = 9
+
 /** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
 export const PROXY_PROTOCOL_LEVEL = 8
 

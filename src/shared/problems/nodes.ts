@@ -1,7 +1,9 @@
 /** Finds problems of nodes, of their disks and network, and of the managers' majority. */
 import { NodeAvailability, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { NodeReport } from '../../../proto/gen/status.ts'
+import { CONDITIONS, findBlockingCondition } from '../causes/conditions.ts'
 import { type NetworkProblem, listNetworkProblems } from '../causes/nodes.ts'
+import { findConditionProblems, listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
 import { isRebooting } from './maintenance.ts'
@@ -13,7 +15,7 @@ export const formatHostname = ({ nodes }: StatusFacts, id: string): string => no
 
 /** The ids of the problems that only the node's own report shows. */
 const listReported = (nodeId: string): string[] =>
-  ['disk', 'fault', 'proxy', 'containers', 'memory'].map((what) => `${what}/${nodeId}`)
+  ['disk', 'fault', 'proxy', 'containers', 'memory', ...Object.keys(CONDITIONS)].map((what) => `${what}/${nodeId}`)
 
 /**
  * Has the id that the leader gives to a lost manager. If a majority exists elsewhere, both sides then agree that the
@@ -36,6 +38,7 @@ export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] 
   const reports = new Map(facts.reports.map((report) => [report.nodeId, report]))
   const ofNodes = [...facts.nodes.values()].flatMap((node) => [
     ...(isRebooting(facts, node) ? [] : findOutage(facts, node)),
+    ...(isDown(node) ? [] : findConditionProblems(node)),
     ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
   ])
   return [...ofNodes, ...findSilence(facts), ...findNetworkProblem(facts), ...findWeakMajority(facts)]
@@ -68,7 +71,7 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
       subject,
       message: `The leader cannot reach the manager on ${name}${risk}`,
       advice: `Run "docker info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
-      causes: node.description?.diskNearlyFull ? [`disk/${node.id}`] : [],
+      causes: [...listConditionCauses(node), ...(node.description?.diskNearlyFull ? [`disk/${node.id}`] : [])],
     }),
   ]
 }
@@ -94,7 +97,7 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
     message: `Node ${name} reports ${formatCount(warnings.length, 'fault')}`,
     detail: warnings.join('; ').replaceAll('WARNING: ', ''),
     advice: `Read "journalctl -u essaimd" on ${name}`,
-    causes: [`disk/${node.id}`],
+    causes: [...listConditionCauses(node), `disk/${node.id}`],
   })
   const proxy = createFinding('proxy', `proxy/${node.id}`, {
     critical: true,
@@ -102,6 +105,7 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
     message: `The HTTP proxy on node ${name} does not work`,
     detail: proxyProblem,
     advice: 'See "essaim http status"',
+    causes: listConditionCauses(node),
   })
   return [disk, warnings.length > 0 ? fault : [], proxyProblem ? proxy : []].flat()
 }
@@ -111,7 +115,7 @@ function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
   // A node that is not ready is restarting, or is reported as down.
   const isReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
   const failed = facts.reports.filter(({ error }) => error !== '')
-  const silent = failed.filter(({ nodeId }) => isReady(nodeId))
+  const silent = failed.filter(({ nodeId }) => isReady(nodeId) && !findBlockingCondition(facts.nodes.get(nodeId)))
   if (silent.length === 0) return []
   const names = silent.map(({ nodeId }) => formatHostname(facts, nodeId)).join(', ')
   return [

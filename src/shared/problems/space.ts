@@ -2,6 +2,7 @@
 import type { Node } from '../../../proto/gen/objects.ts'
 import { StoragePlace, type NodeReport } from '../../../proto/gen/status.ts'
 import { formatSize } from '../base/units.ts'
+import { hasCondition } from '../causes/conditions.ts'
 import { createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
 
 /** A place is short of something below both limits. With the share alone, a large disk would be reported for years. */
@@ -46,7 +47,7 @@ function findLostPoints(node: Node, lost: readonly string[]): readonly ProblemFi
 function findSpaceProblem(node: Node, place: StoragePlace): ProblemFinding | undefined {
   const subject = toNodeSubject(node)
   const isRoot = place.kind === 'data-root'
-  const isAvoided = isRoot && node.description?.diskNearlyFull === true
+  const isAvoided = isRoot && hasCondition(node, 'disk-full')
   const shortage = findShortage(place)
   if (shortage === undefined && !isAvoided) return undefined
   const critical = isAvoided || shortage?.isCritical === true

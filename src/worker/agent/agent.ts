@@ -17,7 +17,7 @@ import type {
   Welcome,
   HeartbeatReply,
 } from '../../../proto/gen/dispatcher.ts'
-import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
+import type { Node, NodeDescription, NodeCondition } from '../../../proto/gen/objects.ts'
 import { endsWithin, sleep, type Clock, type Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
@@ -177,6 +177,10 @@ export class Agent {
   /** Sends the node's changed description. */
   described(description: NodeDescription): void {
     this.#session?.send({ $case: 'description', value: description })
+  }
+
+  reportConditions(conditions: readonly NodeCondition[]): void {
+    this.#components.heartbeats.setConditions(conditions)
   }
 
   /** Drops the frame if there is no session. */

@@ -6,7 +6,8 @@
  * know the session. The agent chooses the next manager.
  */
 import type { ClientDuplexStream } from '@grpc/grpc-js'
-import type { HeartbeatReply, HeartbeatRequest } from '../../../proto/gen/dispatcher.ts'
+import type { HeartbeatReply, HeartbeatRequest, HealthReport } from '../../../proto/gen/dispatcher.ts'
+import type { NodeCondition } from '../../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { connectDispatcher, type ConnectDispatcher, type DispatcherLink, type AgentCredentials } from './connection.ts'
@@ -38,6 +39,8 @@ const SILENCE_ROUND_TRIPS = 5
 const CHECK_MS = 250
 /** If a check is later than this, this thread itself was delayed. */
 const LATE_MS = 200
+/** Without a new check of the conditions, the last one is repeated at this interval, so that the managers see its age. */
+const HEALTH_REPEAT_MS = 6_000
 
 export class HeartbeatLoop {
   readonly #clock: Clock
@@ -52,6 +55,8 @@ export class HeartbeatLoop {
   #client: DispatcherLink | undefined
   #timers: Timer[] = []
   #target: HeartbeatTarget | undefined
+  #health: { readonly conditions: readonly NodeCondition[]; readonly checkedMs: number } | undefined
+  #healthSentMs = -Infinity
 
   /** @param programmedSequence returns the sequence of the last assignments that the data plane has applied */
   constructor(
@@ -71,6 +76,7 @@ export class HeartbeatLoop {
     this.stop()
     this.#target = target
     this.#sentMs = []
+    this.#healthSentMs = -Infinity
     this.#reported = undefined
     const client = this.#connect(target.address, target.credentials)
     this.#client = client
@@ -129,7 +135,26 @@ export class HeartbeatLoop {
 
   #beat(stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>, target: HeartbeatTarget): void {
     this.#sentMs.push(this.#clock.monotonicMs())
-    stream.write({ sessionId: target.sessionId, programmedSequence: this.#programmedSequence() })
+    stream.write({
+      sessionId: target.sessionId,
+      programmedSequence: this.#programmedSequence(),
+      health: this.#takeHealth(),
+    })
+  }
+
+  /** Sends the result of a check with the next heartbeat. */
+  setConditions(conditions: readonly NodeCondition[]): void {
+    this.#health = { conditions, checkedMs: this.#clock.monotonicMs() }
+    this.#healthSentMs = -Infinity
+  }
+
+  /** Returns undefined unless a report is due. */
+  #takeHealth(): HealthReport | undefined {
+    const nowMs = this.#clock.monotonicMs()
+    if (this.#health === undefined || nowMs - this.#healthSentMs < HEALTH_REPEAT_MS) return undefined
+    this.#healthSentMs = nowMs
+    const { conditions, checkedMs } = this.#health
+    return { conditions, ageMs: Math.round(nowMs - checkedMs), wallMs: Math.round(this.#clock.wallMs()) }
   }
 
   stop(): void {

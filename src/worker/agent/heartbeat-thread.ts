@@ -4,11 +4,15 @@
  */
 import { setPriority } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
+import type { NodeCondition } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { HeartbeatLoop, type HeartbeatTarget } from './heartbeat-loop.ts'
 
 /** Commands of the main thread. */
-export type HeartbeatCommand = { readonly kind: 'follow'; readonly target: HeartbeatTarget } | { readonly kind: 'stop' }
+export type HeartbeatCommand =
+  | { readonly kind: 'follow'; readonly target: HeartbeatTarget }
+  | { readonly kind: 'conditions'; readonly conditions: readonly NodeCondition[] }
+  | { readonly kind: 'stop' }
 
 /**
  * Niceness of this thread only. With normal priority, heartbeats would be late while the unpacking of an image uses all
@@ -36,6 +40,7 @@ if (port !== null) {
   )
   port.on('message', (command: HeartbeatCommand) => {
     if (command.kind === 'follow') loop.follow(command.target)
+    else if (command.kind === 'conditions') loop.setConditions(command.conditions)
     else loop.stop()
   })
 }

@@ -3,6 +3,7 @@
  * simulations and small tests.
  */
 import { Worker } from 'node:worker_threads'
+import type { NodeCondition } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -18,6 +19,8 @@ export interface Heartbeats {
   follow(target: HeartbeatTarget): void
   /** Sets the sequence that each heartbeat reports. */
   setProgrammed(sequence: number): void
+  /** See `NodeWorker.reportConditions`. */
+  setConditions(conditions: readonly NodeCondition[]): void
   pause(): void
   onReport(listener: (report: HeartbeatReport) => void): void
   stop(): Promise<void>
@@ -61,6 +64,7 @@ export function threadedHeartbeats(logger: Logger, threadUrl: URL): Heartbeats {
       post({ kind: 'follow', target })
     },
     setProgrammed: (sequence) => void Atomics.store(programmed, 0, BigInt(sequence)),
+    setConditions: (conditions) => post({ kind: 'conditions', conditions }),
     pause: () => post({ kind: 'stop' }),
     onReport: (next) => {
       listener = next
@@ -89,6 +93,7 @@ export function inlineHeartbeats(clock: Clock, connect?: ConnectDispatcher): Hea
     setProgrammed: (sequence) => {
       programmed = sequence
     },
+    setConditions: (conditions) => loop.setConditions(conditions),
     pause: () => loop.stop(),
     onReport: (next) => {
       listener = next

@@ -65,6 +65,7 @@ function heartbeatsOf(nodeId: string): Heartbeats {
     prepare: () => undefined,
     follow: post,
     setProgrammed: () => undefined,
+    setConditions: () => undefined,
     pause: () => post(undefined),
     onReport: (listener) => void listeners.set(nodeId, listener),
     stop: () => Promise.resolve(),

@@ -33,6 +33,7 @@ class World {
       prepare: () => undefined,
       follow: (target: HeartbeatTarget) => void this.targets.push(target),
       setProgrammed: () => undefined,
+      setConditions: () => undefined,
       pause: () => undefined,
       onReport: (listener: (report: HeartbeatReport) => void) => void (this.#report = listener),
       stop: () => Promise.resolve(),

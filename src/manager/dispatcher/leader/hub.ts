@@ -5,18 +5,21 @@
  * and the others are told that they are superseded. The hub exists while this manager is the leader. All its state
  * comes from the store and the relays.
  */
-import type { RelayDown, RelayLiveness, RelaySession, RelayUp } from '../../../../proto/gen/dispatcher.ts'
+import type { RelayDown, RelayLiveness, RelaySession, RelayUp, HealthReport } from '../../../../proto/gen/dispatcher.ts'
 import { NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import { CONDITIONS_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { HEARTBEAT_FAILURE } from '../../../shared/causes/nodes.ts'
 import { volumeKeys, type ReadView, type Store } from '../../store/index.ts'
 import type { Channel } from '../channel.ts'
 import type { ProgrammedTracker } from '../contract.ts'
 import { distanceAllowanceMs, type HeartbeatTimings } from '../timings.ts'
+import { HealthTracker } from './health.ts'
 import { Liveness } from './liveness.ts'
 import { WriteQueue } from './write-queue.ts'
+import { sameConditions } from './writes.ts'
 
 interface Relay {
   readonly managerId: string
@@ -67,6 +70,7 @@ export class LeaderHub implements ProgrammedTracker {
   readonly #components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }
   #timings: HeartbeatTimings
   readonly #liveness: Liveness
+  readonly #health: HealthTracker
   readonly #writes: WriteQueue
   readonly #relays = new Set<Relay>()
   readonly #sessions = new Map<string, NumberedSession>()
@@ -92,6 +96,7 @@ export class LeaderHub implements ProgrammedTracker {
     this.#liveness = new Liveness({ ...timings, tickMs: TICK_MS }, (nodeId) =>
       distanceAllowanceMs(this.#roundTripMs(nodeId)),
     )
+    this.#health = new HealthTracker(components.clock)
     this.#writes = new WriteQueue(components)
     this.#liveness.advance(components.clock.monotonicMs())
     components.store.view((view) => {
@@ -256,6 +261,7 @@ export class LeaderHub implements ProgrammedTracker {
     for (const beat of liveness.beats) {
       if (!this.#isCurrent(beat.nodeId, beat.sessionId)) continue
       this.#beatsMs.set(beat.nodeId, this.#components.clock.monotonicMs())
+      if (beat.health !== undefined) this.#noteHealth(beat.nodeId, beat.health)
       if (!this.#liveness.heard(beat.nodeId)) continue
       this.#writes.addNode(beat.nodeId, { state: NodeState.READY, message: '' })
       this.#withoutSession = undefined
@@ -264,6 +270,15 @@ export class LeaderHub implements ProgrammedTracker {
     relay.programmedIndex = liveness.programmedStoreIndex
     relay.claimedSessions = liveness.sessions
     this.#programmedChanged()
+  }
+
+  #noteHealth(nodeId: string, report: HealthReport): void {
+    this.#components.store.view((view) => {
+      const node = view.get('node', nodeId)
+      if (node === undefined || (view.cluster()?.featureLevel ?? 0) < CONDITIONS_LEVEL) return
+      const conditions = this.#health.assess(node, report)
+      if (!sameConditions(conditions, node.status?.conditions?.items)) this.#writes.addNode(nodeId, { conditions })
+    })
   }
 
   #tick(): void {
@@ -282,6 +297,7 @@ export class LeaderHub implements ProgrammedTracker {
       this.#writes.addNode(nodeId, { state: NodeState.UNKNOWN, message: 'heartbeat missed' })
     }
     for (const nodeId of down) {
+      this.#health.forget(nodeId)
       this.#writes.addNode(nodeId, { state: NodeState.DOWN, message: HEARTBEAT_FAILURE })
       this.#components.logger.warn({ nodeId }, 'node is down')
     }
@@ -303,6 +319,7 @@ export class LeaderHub implements ProgrammedTracker {
   /** Forgets a removed node. */
   nodeRemoved(nodeId: string): void {
     this.#liveness.forget(nodeId)
+    this.#health.forget(nodeId)
     this.#beatsMs.delete(nodeId)
     const session = this.#sessions.get(nodeId)
     this.#sessions.delete(nodeId)

@@ -131,7 +131,7 @@ export class WriteQueue {
     const refused: StatusItem[] = []
     await store.update((view) => {
       refused.length = 0
-      for (const [nodeId, write] of nodes) writeNode(view, nodeId, write)
+      for (const [nodeId, write] of nodes) writeNode(view, nodeId, write, nowMs)
       for (const item of statuses) {
         if (writeStatus(view, item.nodeId, item.update, nowMs) === 'not-its-task') refused.push(item)
       }

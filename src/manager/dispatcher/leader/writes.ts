@@ -1,6 +1,6 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
-import { NodeDescription, type NodeState, type TaskStatus } from '../../../../proto/gen/objects.ts'
+import { NodeDescription, type NodeState, type TaskStatus, type NodeCondition } from '../../../../proto/gen/objects.ts'
 import { toStorableDescription } from '../../causes.ts'
 import type { WriteView } from '../../store/contract.ts'
 
@@ -11,6 +11,7 @@ export interface NodeWrite {
   readonly restartGraceMs?: number
   readonly address?: string
   readonly description?: NodeDescription
+  readonly conditions?: readonly NodeCondition[]
 }
 
 export type StatusVerdict = 'written' | 'no-news' | 'task-gone' | 'not-its-task'
@@ -45,23 +46,34 @@ function isNewStatus(current: TaskStatus, reported: TaskStatus): boolean {
 }
 
 /** Writes a node only if something differs, so that a node that returns unchanged causes no entry. */
-export function writeNode(view: WriteView, nodeId: string, write: NodeWrite): void {
+export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, nowMs: number): void {
   const node = view.get('node', nodeId)
   if (node === undefined) return
+  const stored = node.status?.conditions?.items ?? []
+  const items = (write.conditions ?? stored).map((condition) => ({
+    ...condition,
+    sinceMs: stored.find(({ kind }) => kind === condition.kind)?.sinceMs ?? nowMs,
+  }))
   const status = {
     state: write.state ?? node.status?.state ?? 0,
     message: write.message ?? node.status?.message ?? '',
     address: write.address ?? node.status?.address ?? '',
     restartGraceMs: write.restartGraceMs ?? node.status?.restartGraceMs ?? 0,
+    ...(items.length > 0 && { conditions: { items } }),
   }
   const sameStatus =
     status.state === node.status?.state &&
     status.message === node.status.message &&
     status.address === node.status.address &&
-    status.restartGraceMs === node.status.restartGraceMs
+    status.restartGraceMs === node.status.restartGraceMs &&
+    sameConditions(items, stored)
   const description = write.description ? toStorableDescription(view, write.description) : node.description
   if (sameStatus && sameDescription(description, node.description)) return
   view.update('node', { ...node, status, description })
+}
+
+export function sameConditions(a: readonly NodeCondition[], b: readonly NodeCondition[] = []): boolean {
+  return a.length === b.length && a.every(({ kind, detail }, at) => kind === b[at]?.kind && detail === b[at].detail)
 }
 
 function sameDescription(a: NodeDescription | undefined, b: NodeDescription | undefined): boolean {

@@ -8,6 +8,7 @@ export const ProblemKind = z.enum([
   'majority-at-risk',
   'node-down',
   'node-fault',
+  'node-condition',
   'network',
   'subnet-overlap',
   'disk-full',

@@ -11,6 +11,7 @@ export interface NodeOptions {
   readonly featureLevel?: number
   readonly networkPlugin?: string
   readonly diskNearlyFull?: boolean
+  readonly condition?: string
 }
 
 export function makeNode(id: string, options: NodeOptions = {}): Node {
@@ -30,7 +31,10 @@ export function makeNode(id: string, options: NodeOptions = {}): Node {
       featureLevel: options.featureLevel ?? 0,
       diskNearlyFull: options.diskNearlyFull ?? false,
     },
-    status: { state: options.down === true ? NodeState.DOWN : NodeState.READY },
+    status: {
+      state: options.down === true ? NodeState.DOWN : NodeState.READY,
+      ...(options.condition && { conditions: { items: [{ kind: options.condition }] } }),
+    },
   })
 }
 

@@ -47,6 +47,24 @@ test('binpack spreads a service over three nodes, then packs at most a third on 
   assert.deepEqual(counts(core.decide(0, 100)), { a: 3, b: 3, c: 3 })
 })
 
+test('a node with a condition gets only the tasks that no healthy node can take', () => {
+  for (const strategy of ['spread', 'binpack', 'pack'])
+    for (const preferences of [[], ['node.labels.zone']]) {
+      const core = coreWith(
+        {
+          hung: { condition: 'disk-hung', labels: { zone: 'a' } },
+          late: { condition: 'clock-wrong', labels: { zone: 'b' } },
+          healthy: { labels: { zone: 'c' } },
+        },
+        strategy,
+      )
+      for (const nodeId of ['healthy', 'late', 'hung']) {
+        add(core, 4, { cpus: 1, preferences }, nodeId)
+        assert.deepEqual(counts(core.decide(0, 100)), { [nodeId]: 4 })
+      }
+    }
+})
+
 test('binpack exceeds the third when nothing else fits', () => {
   const core = coreWith({ a: { cpus: 16 } }, 'binpack')
   core.setService(makeService('service', 6))

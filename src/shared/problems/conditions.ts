@@ -1,0 +1,31 @@
+/** Reports the conditions of nodes, and names them as the causes of other problems. */
+import type { Node } from '../../../proto/gen/objects.ts'
+import { CONDITIONS, findBlockingCondition, listConditions, type ConditionKind } from '../causes/conditions.ts'
+import { createFinding, toNodeSubject, type ProblemFinding } from './finding.ts'
+
+const toProblemId = (node: Node, kind: ConditionKind): string => `${kind === 'disk-full' ? 'disk' : kind}/${node.id}`
+
+export function findConditionProblems(node: Node): readonly ProblemFinding[] {
+  const subject = toNodeSubject(node)
+  const conditions = listConditions(node)
+  return conditions.flatMap(({ kind, detail, sinceMs = 0 }, at) => {
+    // space.ts reports it, with the sizes.
+    if (kind === 'disk-full') return []
+    const { text, advice, blocksStarts } = CONDITIONS[kind]
+    return createFinding('node-condition', toProblemId(node, kind), {
+      critical: blocksStarts,
+      subject,
+      message: `Node ${subject.name} ${text}`,
+      detail,
+      advice,
+      sinceMs,
+      causes: blocksStarts ? conditions.slice(0, at).map((earlier) => toProblemId(node, earlier.kind)) : [],
+    })
+  })
+}
+
+/** Returns the id of the problem that keeps the node from working, for `ProblemFinding.causes`. Empty if it works. */
+export function listConditionCauses(node: Node | undefined): readonly string[] {
+  const condition = findBlockingCondition(node)
+  return node && condition ? [toProblemId(node, condition.kind)] : []
+}
