@@ -1393,6 +1393,7 @@ export interface StoredTaskCause {
   readonly lackedMemory?: boolean | undefined;
   readonly holder?: string | undefined;
   readonly service?: string | undefined;
+  readonly usedBytes?: number | undefined;
 }
 
 /** The addresses that a task or a node holds on one network. */
@@ -2273,7 +2274,11 @@ export interface ClusterSpec {
     | boolean
     | undefined;
   /** Where the cluster has last got its packages. */
-  readonly repository?: PackageRepository | undefined;
+  readonly repository?:
+    | PackageRepository
+    | undefined;
+  /** Tasks are neither moved nor evicted when a node is short of memory. */
+  readonly noPressureRelief?: boolean | undefined;
 }
 
 export interface ClusterSpec_RaftConfig {
@@ -11416,6 +11421,7 @@ function createBaseStoredTaskCause(): StoredTaskCause {
     lackedMemory: undefined,
     holder: undefined,
     service: undefined,
+    usedBytes: undefined,
   };
 }
 
@@ -11438,6 +11444,9 @@ export const StoredTaskCause = {
     }
     if (message.service !== undefined) {
       writer.uint32(50).string(message.service);
+    }
+    if (message.usedBytes !== undefined) {
+      writer.uint32(160).int64(message.usedBytes);
     }
     return writer;
   },
@@ -11491,6 +11500,13 @@ export const StoredTaskCause = {
 
           message.service = reader.string();
           continue;
+        case 20:
+          if (tag !== 160) {
+            break;
+          }
+
+          message.usedBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11511,6 +11527,7 @@ export const StoredTaskCause = {
     message.lackedMemory = object.lackedMemory ?? undefined;
     message.holder = object.holder ?? undefined;
     message.service = object.service ?? undefined;
+    message.usedBytes = object.usedBytes ?? undefined;
     return message;
   },
 };
@@ -18175,6 +18192,7 @@ function createBaseClusterSpec(): ClusterSpec {
     nodeCertExpiryMs: 0,
     encryptOverlays: undefined,
     repository: undefined,
+    noPressureRelief: undefined,
   };
 }
 
@@ -18224,6 +18242,9 @@ export const ClusterSpec = {
     }
     if (message.repository !== undefined) {
       PackageRepository.encode(message.repository, writer.uint32(490).fork()).ldelim();
+    }
+    if (message.noPressureRelief !== undefined) {
+      writer.uint32(720).bool(message.noPressureRelief);
     }
     return writer;
   },
@@ -18340,6 +18361,13 @@ export const ClusterSpec = {
 
           message.repository = PackageRepository.decode(reader, reader.uint32());
           continue;
+        case 90:
+          if (tag !== 720) {
+            break;
+          }
+
+          message.noPressureRelief = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -18377,6 +18405,7 @@ export const ClusterSpec = {
     message.repository = (object.repository !== undefined && object.repository !== null)
       ? PackageRepository.fromPartial(object.repository)
       : undefined;
+    message.noPressureRelief = object.noPressureRelief ?? undefined;
     return message;
   },
 };

@@ -16,6 +16,31 @@ export interface UsageReport {
   readonly tasks: readonly TaskUsage[];
   readonly traffic: readonly ServiceTraffic[];
   readonly answers: readonly TaskAnswers[];
+  /** Sent once, every 10 s and when a session starts. A report without a sample does not replace the previous sample. */
+  readonly sample?: NodeSample | undefined;
+}
+
+/** What a node and its tasks use. Memory is what the kernel cannot drop: anonymous, shared, swapped and kernel memory. */
+export interface NodeSample {
+  readonly tasks: readonly TaskSample[];
+  /**
+   * The part of the memory for tasks that plain containers use, and host programs beyond the node's reserve.
+   * Builds do not count, because they are evicted first.
+   */
+  readonly otherMemoryBytes: number;
+  /** Average number of busy CPUs of the whole node since the previous sample; 0 in the first sample. */
+  readonly cpus: number;
+  readonly diskFreeBytes: number;
+  readonly diskTotalBytes: number;
+}
+
+export interface TaskSample {
+  readonly taskId: string;
+  /** 0 if the task has ended since the previous sample. */
+  readonly memoryBytes: number;
+  /** The highest reading since the previous sample. */
+  readonly peakMemoryBytes: number;
+  readonly cpus: number;
 }
 
 /**
@@ -94,7 +119,7 @@ export interface RelayUsage_ReportsEntry {
 }
 
 function createBaseUsageReport(): UsageReport {
-  return { tasks: [], traffic: [], answers: [] };
+  return { tasks: [], traffic: [], answers: [], sample: undefined };
 }
 
 export const UsageReport = {
@@ -107,6 +132,9 @@ export const UsageReport = {
     }
     for (const v of message.answers) {
       TaskAnswers.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.sample !== undefined) {
+      NodeSample.encode(message.sample, writer.uint32(34).fork()).ldelim();
     }
     return writer;
   },
@@ -139,6 +167,13 @@ export const UsageReport = {
 
           message.answers.push(TaskAnswers.decode(reader, reader.uint32()));
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.sample = NodeSample.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -156,6 +191,176 @@ export const UsageReport = {
     message.tasks = object.tasks?.map((e) => TaskUsage.fromPartial(e)) || [];
     message.traffic = object.traffic?.map((e) => ServiceTraffic.fromPartial(e)) || [];
     message.answers = object.answers?.map((e) => TaskAnswers.fromPartial(e)) || [];
+    message.sample = (object.sample !== undefined && object.sample !== null)
+      ? NodeSample.fromPartial(object.sample)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseNodeSample(): NodeSample {
+  return { tasks: [], otherMemoryBytes: 0, cpus: 0, diskFreeBytes: 0, diskTotalBytes: 0 };
+}
+
+export const NodeSample = {
+  encode(message: NodeSample, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.tasks) {
+      TaskSample.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    if (message.otherMemoryBytes !== 0) {
+      writer.uint32(16).int64(message.otherMemoryBytes);
+    }
+    if (message.cpus !== 0) {
+      writer.uint32(25).double(message.cpus);
+    }
+    if (message.diskFreeBytes !== 0) {
+      writer.uint32(32).int64(message.diskFreeBytes);
+    }
+    if (message.diskTotalBytes !== 0) {
+      writer.uint32(40).int64(message.diskTotalBytes);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeSample {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeSample() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.tasks.push(TaskSample.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.otherMemoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 25) {
+            break;
+          }
+
+          message.cpus = reader.double();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.diskFreeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.diskTotalBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeSample>): NodeSample {
+    return NodeSample.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeSample>): NodeSample {
+    const message = createBaseNodeSample() as any;
+    message.tasks = object.tasks?.map((e) => TaskSample.fromPartial(e)) || [];
+    message.otherMemoryBytes = object.otherMemoryBytes ?? 0;
+    message.cpus = object.cpus ?? 0;
+    message.diskFreeBytes = object.diskFreeBytes ?? 0;
+    message.diskTotalBytes = object.diskTotalBytes ?? 0;
+    return message;
+  },
+};
+
+function createBaseTaskSample(): TaskSample {
+  return { taskId: "", memoryBytes: 0, peakMemoryBytes: 0, cpus: 0 };
+}
+
+export const TaskSample = {
+  encode(message: TaskSample, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    if (message.memoryBytes !== 0) {
+      writer.uint32(16).int64(message.memoryBytes);
+    }
+    if (message.peakMemoryBytes !== 0) {
+      writer.uint32(24).int64(message.peakMemoryBytes);
+    }
+    if (message.cpus !== 0) {
+      writer.uint32(33).double(message.cpus);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskSample {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTaskSample() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.memoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.peakMemoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 33) {
+            break;
+          }
+
+          message.cpus = reader.double();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TaskSample>): TaskSample {
+    return TaskSample.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TaskSample>): TaskSample {
+    const message = createBaseTaskSample() as any;
+    message.taskId = object.taskId ?? "";
+    message.memoryBytes = object.memoryBytes ?? 0;
+    message.peakMemoryBytes = object.peakMemoryBytes ?? 0;
+    message.cpus = object.cpus ?? 0;
     return message;
   },
 };

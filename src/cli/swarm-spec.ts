@@ -118,8 +118,11 @@ export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): Swa
   const external = options['externalCa'] as readonly string[] | undefined
   return {
     ...spec,
-    Orchestration:
-      history === undefined ? spec.Orchestration : { ...spec.Orchestration, TaskHistoryRetentionLimit: history },
+    Orchestration: {
+      ...spec.Orchestration,
+      ...(history !== undefined && { TaskHistoryRetentionLimit: history }),
+      ...(options['pressureRelief'] !== undefined && { NoPressureRelief: options['pressureRelief'] === false }),
+    },
     Dispatcher: heartbeat === undefined ? spec.Dispatcher : { ...spec.Dispatcher, HeartbeatPeriod: heartbeat },
     Raft: {
       ...spec.Raft,

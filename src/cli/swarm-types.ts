@@ -11,7 +11,7 @@ export interface TlsInfoObject {
 }
 
 export interface SwarmSpecObject {
-  readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number }
+  readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number; readonly NoPressureRelief?: boolean }
   readonly Raft: Record<string, number>
   readonly Dispatcher: { readonly HeartbeatPeriod?: number }
   readonly CAConfig: Record<string, unknown>

@@ -196,7 +196,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     status,
     createMachinesPart(basics, parts),
     { workerFeature: taskLogs },
-    { workerFeature: usageReports(proxy) },
+    { workerFeature: usageReports(proxy, usage.samples) },
     { workerFeature: httpRoutes(proxy) },
     { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
     { stop: () => parts.globalNetworks.stop() },

@@ -18,7 +18,7 @@ import type {
   FilesystemChange,
 } from '../shared/api-types/containers.ts'
 import type { EngineEvent } from '../shared/api-types/events.ts'
-import type { ResourceCounters } from '../shared/base/resource-counters.ts'
+import type { ContainerUsage } from '../shared/base/resource-counters.ts'
 import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
@@ -273,8 +273,8 @@ export interface ContainerQueries {
   }): Promise<readonly ContainerSummary[]>
   inspectBriefly(reference: string): Promise<BriefInspect>
   stats(reference: string): Promise<ContainerStats>
-  /** Returns the counters of the running containers of tasks, by task id. */
-  taskCounters(): Promise<ReadonlyMap<string, ResourceCounters>>
+  /** Measures the running containers. Only the metrics may call this, because each call resets the peaks. */
+  measure(): Promise<ContainerUsage>
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void
   /** Returns the running and stopped containers that were created from the image. */

@@ -8,6 +8,8 @@ import {
   TaskState,
   type Task,
 } from '../../proto/gen/objects.ts'
+import { isOpen } from '../shared/api-types/maintenance.ts'
+import { ESTIMATES_LEVEL } from '../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../shared/base/stack-labels.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -45,6 +47,13 @@ export function isBeingReleased(view: ReadView, { spec }: Service): boolean {
 /** Returns true while git, image updates and schedules wait, because the cluster was restored from a backup. */
 export function isAutomationPaused(view: ReadView): boolean {
   return view.cluster()?.automationPaused === true
+}
+
+/** Returns true if tasks may be moved or evicted when a node is short of memory. */
+export function mayRelievePressure(view: ReadView): boolean {
+  const { featureLevel = 0, maintenance, spec } = view.cluster() ?? {}
+  const isUpgrading = maintenance?.upgrade !== undefined && isOpen(maintenance.state)
+  return featureLevel >= ESTIMATES_LEVEL && !isUpgrading && spec?.noPressureRelief !== true
 }
 
 export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {

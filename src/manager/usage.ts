@@ -1,5 +1,5 @@
 /** The load of the cluster. The dispatcher collects it; the autoscaler and the releases read it. */
-import type { UsageReport } from '../../proto/gen/usage.ts'
+import type { NodeSample, UsageReport } from '../../proto/gen/usage.ts'
 
 /** Only the leader receives reports. A new leader has them all after about a second. */
 export interface ClusterUsage {
@@ -7,4 +7,8 @@ export interface ClusterUsage {
   reports(): ReadonlyMap<string, UsageReport>
   /** Calls the listener with each report as it arrives. Returns a function that unsubscribes. */
   onReport(listener: (report: UsageReport) => void): () => void
+  /** Returns the newest sample of each node, by node id. Nodes send one every 10 s, and it expires after 35 s. */
+  samples(): ReadonlyMap<string, NodeSample>
+  /** Calls the listener with each sample as it arrives. Its task ids are unchecked. Returns a function that unsubscribes. */
+  onSample(listener: (nodeId: string, sample: NodeSample) => void): () => void
 }

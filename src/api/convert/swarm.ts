@@ -42,7 +42,11 @@ function apiSpec(spec: ClusterSpec): SwarmSpec {
   return {
     Name: spec.annotations?.name ?? 'default',
     Labels: { ...spec.annotations?.labels },
-    Orchestration: { TaskHistoryRetentionLimit: spec.taskHistoryLimit, SchedulerStrategy: spec.schedulerStrategy },
+    Orchestration: {
+      TaskHistoryRetentionLimit: spec.taskHistoryLimit,
+      SchedulerStrategy: spec.schedulerStrategy,
+      ...(spec.noPressureRelief && { NoPressureRelief: true }),
+    },
     Raft: {
       SnapshotInterval: spec.raft?.snapshotInterval ?? 0,
       KeepOldSnapshots: spec.raft?.keepOldSnapshots ?? 0,
@@ -96,6 +100,7 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     },
     taskHistoryLimit: given.Orchestration?.TaskHistoryRetentionLimit ?? base.taskHistoryLimit,
     schedulerStrategy: given.Orchestration?.SchedulerStrategy ?? base.schedulerStrategy,
+    noPressureRelief: (given.Orchestration?.NoPressureRelief ?? base.noPressureRelief) || undefined,
     raft: mergeRaft(base.raft, given.Raft ?? {}),
     heartbeatPeriodNs: unlessZero(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
     ...certificateLife(unlessZero(ca.NodeCertExpiry, certificateLifeNs(base))),

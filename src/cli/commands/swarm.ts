@@ -155,7 +155,14 @@ const leave: CommandSpec = {
 const update: CommandSpec = {
   name: 'update',
   help: 'Update the swarm',
-  options: SPEC_OPTIONS,
+  options: [
+    ...SPEC_OPTIONS,
+    {
+      flags: '--pressure-relief [bool]',
+      bool: true,
+      help: 'Move or evict tasks when a node is short of memory (default true; Essaim only)',
+    },
+  ],
   needsFlags: true,
   async run(cli, _args, options) {
     const client = cli.client()
@@ -165,6 +172,12 @@ const update: CommandSpec = {
       query: { version: swarm.Version.Index },
       body: specWithFlags(swarm.Spec, options),
     })
+    // Docker and earlier versions ignore the field.
+    if (
+      options['pressureRelief'] === false &&
+      (await client.call('GET /swarm')).Spec.Orchestration.NoPressureRelief !== true
+    )
+      throw invalidArgument('flag', '--pressure-relief was not applied, because a manager does not know it')
     cli.stdout.write('Swarm updated.\n')
     if (options['autolock'] === true && !locked) cli.stdout.write(await unlockKeyHint(client))
     return 0

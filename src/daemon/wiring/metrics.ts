@@ -8,7 +8,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import type { ClusterMetrics } from '../../api/routes/metrics.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
-import { MetricsRecorder, readMachine, type TaskReading } from '../../monitoring/history/metrics/index.ts'
+import { MetricsRecorder, NodeSamples, readMachine, type TaskReading } from '../../monitoring/history/metrics/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { Cgroups, machineMemory, readMemoryUse } from '../../runtime/container/index.ts'
@@ -30,6 +30,7 @@ interface UsageNeeds {
 }
 
 export interface UsagePart extends NodePart {
+  readonly samples: NodeSamples
   /** Returns the whole cluster in Prometheus's text format. @throws unavailable `not-a-manager` */
   prometheus(): Promise<string>
 }
@@ -37,7 +38,8 @@ export interface UsagePart extends NodePart {
 export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
   const { control, peers, proxy } = needs
   let agent: FeatureContext | undefined
-  const recorder = createRecorder(basics, needs, () => agent?.tasks.runners() ?? [])
+  const samples = new NodeSamples()
+  const recorder = createRecorder(basics, needs, samples, () => agent?.tasks.runners() ?? [])
   proxy.onRequest(({ id: name, source, targets }, request) => {
     const owner = (targets.length === 1 ? targets[0] : undefined) ?? source
     const { name: service = '', id: serviceId = '', stack = '' } = owner.kind === 'service' ? owner : {}
@@ -49,6 +51,7 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
       ({ ClusterMetrics }) => new ClusterMetrics({ clock: basics.clock, control, peers, recorder }),
     ))
   return {
+    samples,
     routes: [
       ownRoute('GET /metrics', async ({ user }) => (await load()).prometheus(user)),
       ownRoute('GET /metrics/current', async (ctx) => (await load()).current(ctx)),
@@ -67,6 +70,7 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
 function createRecorder(
   { configuration: { dataRoot }, clock, logger }: Basics,
   { peers, swarm, engine, disk }: UsageNeeds,
+  samples: NodeSamples,
   runners: () => Iterable<TaskRunner>,
 ): MetricsRecorder {
   const startedMs = clock.wallMs()
@@ -82,14 +86,18 @@ function createRecorder(
         return nodeId === undefined ? undefined : { nodeId, isManager: swarm.status().manager }
       },
       room: () => (disk.isNearlyFull ? 'none' : disk.isFillingUp ? 'scarce' : 'enough'),
-      read: async () => ({
-        atMs: clock.monotonicMs(),
-        // In a container, /proc/meminfo may describe the machine around it.
-        machine: { ...readMachine(), ...(isConfined && { memoryBytes: readMemoryUse(cgroups, '/') }) },
-        containers: await engine.taskCounters(),
-        tasks: [...runners()].map((runner) => readTask(runner, startedMs)),
-        disk: await diskSpace(dataRoot),
-      }),
+      async read() {
+        const reading = {
+          atMs: clock.monotonicMs(),
+          // In a container, /proc/meminfo may describe the machine around it.
+          machine: { ...readMachine(), ...(isConfined && { memoryBytes: readMemoryUse(cgroups, '/') }) },
+          ...(await engine.measure()),
+          tasks: [...runners()].map((runner) => readTask(runner, startedMs)),
+          disk: await diskSpace(dataRoot),
+        }
+        samples.add(reading)
+        return reading
+      },
     },
     {
       folder: join(dataRoot, 'metrics'),

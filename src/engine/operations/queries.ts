@@ -4,7 +4,7 @@ import { cgroupOf } from '../context.ts'
 import type { ContainerQueries } from '../contract.ts'
 import type { EngineParts } from '../parts.ts'
 import { countByState, listEndedTasks, listImageUsers } from '../queries/by-state.ts'
-import { readStats, readTaskCounters } from '../queries/counters.ts'
+import { readStats, readUsage } from '../queries/counters.ts'
 import { briefInspect, inspectContainer } from '../queries/inspect.ts'
 import { Listing } from '../queries/listing.ts'
 import { listProcesses } from '../queries/top.ts'
@@ -15,7 +15,7 @@ export function createContainerQueries({ context, execs, health, get }: EnginePa
     list: async (options) => listing.list(options),
     inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(get(reference))),
     stats: async (reference) => readStats(context, get(reference)),
-    taskCounters: () => readTaskCounters(context),
+    measure: () => readUsage(context),
     events: (listener) => context.events.subscribe(listener),
     imageUsers: (imageId) => listImageUsers(context, imageId),
     probeCounts: () => health.counts,

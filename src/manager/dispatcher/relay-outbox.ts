@@ -196,7 +196,8 @@ export class RelayOutbox {
 
   /** Sends a usage report with the next regular message, or at once if HTTP requests wait for a task to start. */
   usage(session: RelayedSession, report: UsageReport): void {
-    this.#usage.set(session.nodeId, report)
+    const sample = report.sample ?? this.#usage.get(session.nodeId)?.sample
+    this.#usage.set(session.nodeId, { ...report, sample })
     if (report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
   }
 

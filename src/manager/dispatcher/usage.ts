@@ -1,6 +1,6 @@
 /** Handles usage reports on managers: decides which tasks the agents measure, and keeps the results on the leader. */
 import type { Service } from '../../../proto/gen/objects.ts'
-import { UsageReport, type MeasuredServices } from '../../../proto/gen/usage.ts'
+import { UsageReport, type MeasuredServices, type NodeSample } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
 import type { ClusterUsage } from '../usage.ts'
@@ -9,50 +9,96 @@ import type { ClusterUsage } from '../usage.ts'
 const MAX_REPORT_BYTES = 512 * 1024
 /** Nodes report every second. After this time, the node or its manager has failed. */
 const REPORT_LIFE_MS = 5_000
+/** Two samples in a row may be lost. */
+const SAMPLE_LIFE_MS = 35_000
+
+const isAmount = (value: number): boolean => value >= 0 && value <= Number.MAX_SAFE_INTEGER
+
+function isPlausibleSample({ tasks, otherMemoryBytes, cpus, diskFreeBytes, diskTotalBytes }: NodeSample): boolean {
+  return (
+    [otherMemoryBytes, cpus, diskFreeBytes, diskTotalBytes].every(isAmount) &&
+    tasks.every((task) => [task.memoryBytes, task.peakMemoryBytes, task.cpus].every(isAmount)) &&
+    new Set(tasks.map(({ taskId }) => taskId)).size === tasks.length
+  )
+}
 
 /** Returns true if a report is small enough to keep and its numbers can be added up. Workers are not trusted. */
 export function isPlausible(report: UsageReport): boolean {
-  const isAmount = (value: number): boolean => value >= 0 && value <= Number.MAX_SAFE_INTEGER
   return (
     report.tasks.every(({ cpus, memoryBytes }) => isAmount(cpus) && isAmount(memoryBytes)) &&
     report.traffic.every(({ requestsPerSecond }) => isAmount(requestsPerSecond)) &&
     report.answers.every(({ requests, errors }) => errors <= requests) &&
+    (report.sample === undefined || isPlausibleSample(report.sample)) &&
     UsageReport.encode(report).pos <= MAX_REPORT_BYTES
   )
 }
 
-export class UsageTable implements ClusterUsage {
+/** Keeps the newest value of each node for a limited time. */
+class NewestByNode<Value> {
   readonly #clock: Clock
-  /** Ordered from the oldest report to the newest. */
-  readonly #byNode = new Map<string, { readonly report: UsageReport; readonly atMs: number }>()
-  readonly #listeners = new Set<(report: UsageReport) => void>()
+  readonly #lifeMs: number
+  /** Ordered from the oldest value to the newest. */
+  readonly #byNode = new Map<string, { readonly value: Value; readonly atMs: number }>()
+  readonly #listeners = new Set<(nodeId: string, value: Value) => void>()
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, lifeMs: number) {
     this.#clock = clock
+    this.#lifeMs = lifeMs
   }
 
-  put(nodeId: string, report: UsageReport): void {
+  put(nodeId: string, value: Value): void {
     this.#expire()
     this.#byNode.delete(nodeId)
-    this.#byNode.set(nodeId, { report, atMs: this.#clock.monotonicMs() })
-    for (const listener of this.#listeners) listener(report)
+    this.#byNode.set(nodeId, { value, atMs: this.#clock.monotonicMs() })
+    for (const listener of this.#listeners) listener(nodeId, value)
   }
 
-  reports(): ReadonlyMap<string, UsageReport> {
+  all(): ReadonlyMap<string, Value> {
     this.#expire()
-    return new Map([...this.#byNode].map(([nodeId, { report }]) => [nodeId, report]))
+    return new Map([...this.#byNode].map(([nodeId, { value }]) => [nodeId, value]))
   }
 
-  onReport(listener: (report: UsageReport) => void): () => void {
+  subscribe(listener: (nodeId: string, value: Value) => void): () => void {
     this.#listeners.add(listener)
     return () => void this.#listeners.delete(listener)
   }
 
   #expire(): void {
     for (const [nodeId, { atMs }] of this.#byNode) {
-      if (this.#clock.monotonicMs() - atMs <= REPORT_LIFE_MS) return
+      if (this.#clock.monotonicMs() - atMs <= this.#lifeMs) return
       this.#byNode.delete(nodeId)
     }
+  }
+}
+
+export class UsageTable implements ClusterUsage {
+  readonly #reports: NewestByNode<UsageReport>
+  readonly #samples: NewestByNode<NodeSample>
+
+  constructor(clock: Clock) {
+    this.#reports = new NewestByNode(clock, REPORT_LIFE_MS)
+    this.#samples = new NewestByNode(clock, SAMPLE_LIFE_MS)
+  }
+
+  put(nodeId: string, report: UsageReport): void {
+    this.#reports.put(nodeId, report)
+    if (report.sample) this.#samples.put(nodeId, report.sample)
+  }
+
+  reports(): ReadonlyMap<string, UsageReport> {
+    return this.#reports.all()
+  }
+
+  onReport(listener: (report: UsageReport) => void): () => void {
+    return this.#reports.subscribe((_, report) => listener(report))
+  }
+
+  samples(): ReadonlyMap<string, NodeSample> {
+    return this.#samples.all()
+  }
+
+  onSample(listener: (nodeId: string, sample: NodeSample) => void): () => void {
+    return this.#samples.subscribe(listener)
   }
 }
 

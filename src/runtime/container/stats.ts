@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { cpus, freemem, totalmem } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../shared/api-types/containers.ts'
-import { withoutCache, type ResourceCounters } from '../../shared/base/resource-counters.ts'
+import { withoutCache, type HeldMemory, type ResourceCounters } from '../../shared/base/resource-counters.ts'
 import { Cgroups } from './cgroups.ts'
 import { machineMemory } from './memory.ts'
 
@@ -243,8 +243,23 @@ function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> |
 
 /** Returns the bytes that a cgroup uses, without cache. */
 export function readMemoryUse(cgroups: Cgroups, cgroup: string): number {
+  return readHeldMemory(cgroups, cgroup).memoryBytes
+}
+
+/** Returns the memory of a cgroup that the kernel cannot drop, and the figure for the metrics. All are 0 if it is gone. */
+export function readHeldMemory(cgroups: Cgroups, cgroup: string): HeldMemory & Pick<ResourceCounters, 'memoryBytes'> {
   const usage = cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.current' : 'memory.usage_in_bytes')
-  return withoutCache(Number(usage ?? 0), table(cgroups.read('memory', cgroup, 'memory.stat')))
+  const stat = table(cgroups.read('memory', cgroup, 'memory.stat'))
+  const bytes = (name: string): number => stat[name] ?? 0
+  const memoryBytes = withoutCache(Number(usage ?? 0), stat)
+  if (cgroups.version === 1) {
+    // Version 1 does not say which kernel memory is reclaimable. Most of it is, so none counts.
+    const residentBytes = bytes('total_active_anon') + bytes('total_inactive_anon') + bytes('total_unevictable')
+    return { memoryBytes, residentBytes, swappedBytes: bytes('total_swap') }
+  }
+  // Pages in the swap cache are also resident.
+  const swappedBytes = Number(cgroups.read('memory', cgroup, 'memory.swap.current') ?? 0) - bytes('swapcached')
+  return { memoryBytes, residentBytes: memoryBytes, swappedBytes: Math.max(0, swappedBytes) }
 }
 
 /** Returns the bytes that are available on this machine. If it is itself a container, its limit counts. */
@@ -279,7 +294,11 @@ function withoutStacked(text = ''): string {
  *
  * @param pid as for `sample`
  */
-export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | undefined): ResourceCounters | undefined {
+export function readCounters(
+  cgroups: Cgroups,
+  cgroup: string,
+  pid: number | undefined,
+): (ResourceCounters & HeldMemory) | undefined {
   const version2 = cgroups.version === 2
   const cpu = cgroups.read(version2 ? 'cpu' : 'cpuacct', cgroup, version2 ? 'cpu.stat' : 'cpuacct.usage')
   if (cpu === undefined) return undefined
@@ -289,7 +308,7 @@ export function readCounters(cgroups: Cgroups, cgroup: string, pid: number | und
   const interfaces = Object.values((pid === undefined ? undefined : readInterfaces(pid)) ?? {})
   return {
     cpuUs: version2 ? sumMatches(cpu, /^usage_usec (\d+)/gm) : Number(cpu) / NS_PER_US,
-    memoryBytes: readMemoryUse(cgroups, cgroup),
+    ...readHeldMemory(cgroups, cgroup),
     readBytes: sumMatches(io, / (?:rbytes=|Read )(\d+)/g),
     writtenBytes: sumMatches(io, / (?:wbytes=|Write )(\d+)/g),
     receivedBytes: interfaces.reduce((sum, each) => sum + each.rx_bytes, 0),

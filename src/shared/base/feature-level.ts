@@ -18,6 +18,8 @@ export const CAUSES_LEVEL = 8
 
 /** Needed for `NodeStatus.conditions`, and for all that the managers do about them. */
 export const CONDITIONS_LEVEL = 9
+/** Needed for estimates, for moves and evictions under memory pressure, and for the setting that turns those off. */
+export const ESTIMATES_LEVEL = 9
 
 /** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
 export const PROXY_PROTOCOL_LEVEL = 8

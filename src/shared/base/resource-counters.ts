@@ -19,3 +19,19 @@ export interface ResourceCounters {
   readonly receivedBytes: number
   readonly sentBytes: number
 }
+
+/** Memory that the kernel cannot drop. */
+export interface HeldMemory {
+  readonly residentBytes: number
+  readonly swappedBytes: number
+}
+
+/** One reading of a node's containers. */
+export interface ContainerUsage {
+  /** The counters of running containers, by task id. */
+  readonly containers: ReadonlyMap<string, ResourceCounters>
+  /** Held memory by task id, and its peak since the previous reading. A task that has ended since then holds 0 bytes. */
+  readonly taskMemory: ReadonlyMap<string, { readonly memoryBytes: number; readonly peakMemoryBytes: number }>
+  /** Held by plain containers, and by host programs beyond the node's reserve. */
+  readonly otherMemoryBytes: number
+}

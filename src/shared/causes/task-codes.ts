@@ -25,6 +25,8 @@ export type TaskCause =
   | { readonly code: (typeof PLAIN_CODES)[number] }
   | { readonly code: 'exited' | 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
   | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
+  /** Its node has killed it, because the node's memory was about to run out. */
+  | { readonly code: 'evicted'; readonly usedBytes: number }
   /** `lackedMemory`: the kernel had killed one of its processes. */
   | { readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean }
   /** `service` is that of the holder; '' if it has none, or an older node has not named it. */

@@ -48,6 +48,8 @@ export function formatTaskError({ error, cause }: TaskError): string {
       return `it ran out of memory (${formatMemoryLimit(cause)})`
     case 'node-out-of-memory':
       return `it ran out of memory (${NODE_OUT_OF_MEMORY})`
+    case 'evicted':
+      return `it was ${formatEviction(cause)}`
     case 'ended-early':
       return 'it ended before it accepted connections'
     case 'node-down':
@@ -68,6 +70,8 @@ export function formatLastingError({ error, cause }: TaskError): string {
       return `it runs out of memory (${formatMemoryLimit(cause)})`
     case 'node-out-of-memory':
       return `it runs out of memory (${NODE_OUT_OF_MEMORY})`
+    case 'evicted':
+      return `it is ${formatEviction(cause)}`
     default:
       return formatTaskError({ error, cause })
   }
@@ -77,3 +81,7 @@ const formatKill = (cause: TaskCause): string => (lackedMemory(cause) ? '; a pro
 
 export const formatMemoryLimit = ({ limitBytes }: { readonly limitBytes: number }): string =>
   `limit ${Math.round(limitBytes / 2 ** 20)} MiB`
+
+/** Returns the error of an evicted task. */
+export const formatEviction = ({ usedBytes }: { readonly usedBytes: number }): string =>
+  `evicted at ${Math.round(usedBytes / 2 ** 20)} MiB, because its node ran out of memory`

@@ -20,6 +20,7 @@ interface UncheckedCause {
   readonly code: string
   readonly exitCode?: number | undefined
   readonly limitBytes?: number | undefined
+  readonly usedBytes?: number | undefined
   readonly lackedMemory?: boolean | undefined
   readonly holder?: string | undefined
   readonly service?: string | undefined
@@ -40,6 +41,8 @@ export function parseTaskCause(stored: UncheckedCause): TaskCause {
       return { code, exitCode }
     case 'out-of-memory':
       return { code, exitCode, limitBytes }
+    case 'evicted':
+      return { code, usedBytes: Math.max(0, stored.usedBytes ?? 0) }
     case 'unhealthy':
       return { code, exitCode, lackedMemory }
     case 'database-in-use': {

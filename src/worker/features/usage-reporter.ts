@@ -1,6 +1,6 @@
 /** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
 import { TaskState } from '../../../proto/gen/objects.ts'
-import type { ServiceTraffic, TaskAnswers, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import type { NodeSample, ServiceTraffic, TaskAnswers, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -15,6 +15,12 @@ export interface TrafficSource {
   answers(): Promise<readonly TaskAnswers[]>
   /** Sets the function to call when a request starts to wait for a service without tasks. Replaces an earlier one. */
   onWaiting(listener: () => void): void
+}
+
+/** The node's metrics. */
+export interface SampleSource {
+  /** Sets the function to call with each new sample. Replaces an earlier one. */
+  onSample(listener: (sample: NodeSample) => void): void
 }
 
 export interface UsageReporterComponents {
@@ -34,7 +40,7 @@ const AVERAGE_PERIODS = 5
 /** Shortest pause between two reports, so that a flood of waiting requests does not become a flood of reports. */
 const MIN_PAUSE_MS = 20
 
-export function usageReports(traffic: TrafficSource): CreateWorkerFeature {
+export function usageReports(traffic: TrafficSource, samples: SampleSource): CreateWorkerFeature {
   return ({ clock, logger, tasks, send }) => {
     const reporter = new UsageReporter({
       clock,
@@ -43,10 +49,18 @@ export function usageReports(traffic: TrafficSource): CreateWorkerFeature {
       runners: () => tasks.runners(),
       send: (value) => send({ $case: 'usage', value }),
     })
+    let newest: NodeSample | undefined
+    samples.onSample((sample) => {
+      newest = sample
+      reporter.sendSample(sample)
+    })
     return {
       start: () => reporter.start(),
       stop: () => reporter.stop(),
-      sessionStarted: () => reporter.measure([]),
+      sessionStarted() {
+        reporter.measure([])
+        if (newest) reporter.sendSample(newest)
+      },
       received(frame) {
         if (frame.$case === 'measured') reporter.measure(frame.value.serviceIds)
       },
@@ -61,6 +75,7 @@ export class UsageReporter {
   #counters = new Map<string, readonly { readonly cpuNs: number; readonly atMs: number }[]>()
   #tasks: readonly TaskUsage[] = []
   #answers: readonly TaskAnswers[] = []
+  #unsentSample: NodeSample | undefined
   #ticker: Timer | undefined
   #isMeasuring = false
   #isReporting = false
@@ -84,6 +99,11 @@ export class UsageReporter {
   /** Sets the services whose tasks are measured. */
   measure(serviceIds: readonly string[]): void {
     this.#measured = new Set(serviceIds)
+  }
+
+  /** Adds a sample to the next report. An extra report would shorten the period over which requests are counted. */
+  sendSample(sample: NodeSample): void {
+    this.#unsentSample = sample
   }
 
   async #tick(): Promise<void> {
@@ -121,7 +141,9 @@ export class UsageReporter {
     const traffic = await this.#components.traffic?.sample().catch((error: unknown) => this.#failed(error))
     const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [], answers: this.#answers }
     const isEmpty = Object.values(report).every((list: readonly unknown[]) => list.length === 0)
-    if (!isEmpty || !this.#wasEmpty) this.#components.send(report)
+    const sample = this.#unsentSample
+    this.#unsentSample = undefined
+    if (sample || !isEmpty || !this.#wasEmpty) this.#components.send({ ...report, sample })
     this.#wasEmpty = isEmpty
     this.#components.clock.after(MIN_PAUSE_MS, () => {
       this.#isReporting = false

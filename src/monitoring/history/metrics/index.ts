@@ -8,3 +8,4 @@
 export { MetricsRecorder } from './recorder.ts'
 export { readMachine } from './machine.ts'
 export type { TaskReading } from './sampler.ts'
+export { NodeSamples } from './node-samples.ts'

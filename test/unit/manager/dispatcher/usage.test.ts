@@ -18,11 +18,24 @@ test('the leader forgets a node that no longer reports', async () => {
   assert.deepEqual([...table.reports().keys()], ['alive'])
 })
 
+test('a sample outlives later reports, and expires after 35 s', async () => {
+  const clock = new ManualClock()
+  const table = new UsageTable(clock)
+  table.put('n1', UsageReport.fromPartial({ sample: { cpus: 2 } }))
+  await clock.advance(30_000)
+  table.put('n1', UsageReport.fromPartial({}))
+  assert.equal(table.samples().get('n1')?.cpus, 2)
+  await clock.advance(6_000)
+  assert.equal(table.samples().size, 0)
+})
+
 test('a worker cannot report impossible numbers or fill the memory of the leader', () => {
   assert.ok(isPlausible(UsageReport.fromPartial({ traffic: [WAITING] })))
   for (const value of [NaN, Infinity, -1]) {
     assert.ok(!isPlausible(UsageReport.fromPartial({ traffic: [{ requestsPerSecond: value }] })))
     assert.ok(!isPlausible(UsageReport.fromPartial({ tasks: [{ cpus: value }] })))
+    assert.ok(!isPlausible(UsageReport.fromPartial({ sample: { tasks: [{ peakMemoryBytes: value }] } })))
+    assert.ok(!isPlausible(UsageReport.fromPartial({ sample: { otherMemoryBytes: value } })))
   }
   assert.ok(!isPlausible(UsageReport.fromPartial({ traffic: [{ serviceId: 'x'.repeat(1e6) }] })))
 })
