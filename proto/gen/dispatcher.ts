@@ -236,9 +236,13 @@ export interface HttpService {
   readonly suspended?:
     | boolean
     | undefined;
-  /** Its `update_config.monitor`, if it has one. A release needs the answers of new tasks for so long. */
-  readonly monitorNs?:
-    | number
+  /** The stage of its stack (src/manager/release-stages.ts). Unset without a stack, and below feature level 9. */
+  readonly stage?:
+    | string
+    | undefined;
+  /** A release of its stack is in progress, and needs the proxies' counts. */
+  readonly isWatched?:
+    | boolean
     | undefined;
   /** Name of its stack, or "". Unset if the leader is below feature level 6. */
   readonly stack?:
@@ -2111,7 +2115,8 @@ function createBaseHttpService(): HttpService {
     scalesToZero: false,
     hasGaps: undefined,
     suspended: undefined,
-    monitorNs: undefined,
+    stage: undefined,
+    isWatched: undefined,
     stack: undefined,
     grants: undefined,
   };
@@ -2148,8 +2153,11 @@ export const HttpService = {
     if (message.suspended !== undefined) {
       writer.uint32(1048).bool(message.suspended);
     }
-    if (message.monitorNs !== undefined) {
-      writer.uint32(480).int64(message.monitorNs);
+    if (message.stage !== undefined) {
+      writer.uint32(1282).string(message.stage);
+    }
+    if (message.isWatched !== undefined) {
+      writer.uint32(1288).bool(message.isWatched);
     }
     if (message.stack !== undefined) {
       writer.uint32(98).string(message.stack);
@@ -2246,12 +2254,19 @@ export const HttpService = {
 
           message.suspended = reader.bool();
           continue;
-        case 60:
-          if (tag !== 480) {
+        case 160:
+          if (tag !== 1282) {
             break;
           }
 
-          message.monitorNs = safeInteger(reader.int64() as unknown as number);
+          message.stage = reader.string();
+          continue;
+        case 161:
+          if (tag !== 1288) {
+            break;
+          }
+
+          message.isWatched = reader.bool();
           continue;
         case 12:
           if (tag !== 98) {
@@ -2303,7 +2318,8 @@ export const HttpService = {
     message.scalesToZero = object.scalesToZero ?? false;
     message.hasGaps = object.hasGaps ?? undefined;
     message.suspended = object.suspended ?? undefined;
-    message.monitorNs = object.monitorNs ?? undefined;
+    message.stage = object.stage ?? undefined;
+    message.isWatched = object.isWatched ?? undefined;
     message.stack = object.stack ?? undefined;
     message.grants = (object.grants !== undefined && object.grants !== null)
       ? HttpService_Grants.fromPartial(object.grants)

@@ -45,7 +45,7 @@ export interface TaskSample {
 
 /**
  * How one task has answered the requests of one node's proxy in the last two minutes. Reported only for services whose
- * tasks have changed in that time or within their `monitor` before, so that a release can compare new tasks with old ones.
+ * tasks have changed in that time or whose stack has a release in progress, so that a release can compare new tasks with old ones.
  */
 export interface TaskAnswers {
   readonly serviceId: string;
@@ -59,7 +59,11 @@ export interface TaskAnswers {
    */
   readonly errors: number;
   /** Absent from nodes of an earlier build. */
-  readonly waits?: RequestWaits | undefined;
+  readonly waits?:
+    | RequestWaits
+    | undefined;
+  /** If set, `task_id` is "", and the counts are for all requests of the service that began in this `HttpService.stage`. */
+  readonly stage?: string | undefined;
 }
 
 /**
@@ -366,7 +370,7 @@ export const TaskSample = {
 };
 
 function createBaseTaskAnswers(): TaskAnswers {
-  return { serviceId: "", taskId: "", requests: 0, errors: 0, waits: undefined };
+  return { serviceId: "", taskId: "", requests: 0, errors: 0, waits: undefined, stage: undefined };
 }
 
 export const TaskAnswers = {
@@ -385,6 +389,9 @@ export const TaskAnswers = {
     }
     if (message.waits !== undefined) {
       RequestWaits.encode(message.waits, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.stage !== undefined) {
+      writer.uint32(50).string(message.stage);
     }
     return writer;
   },
@@ -431,6 +438,13 @@ export const TaskAnswers = {
 
           message.waits = RequestWaits.decode(reader, reader.uint32());
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.stage = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -452,6 +466,7 @@ export const TaskAnswers = {
     message.waits = (object.waits !== undefined && object.waits !== null)
       ? RequestWaits.fromPartial(object.waits)
       : undefined;
+    message.stage = object.stage ?? undefined;
     return message;
   },
 };

@@ -160,9 +160,14 @@ export class HttpProxy implements AssignedProxy {
 
   /** Returns how the tasks of recently changed services have answered. Call it once a second. */
   async answers(): Promise<readonly TaskAnswers[]> {
-    const isReported = ({ targets }: Route): boolean => targets.some(({ id }) => this.#taskMeter.isReported(id))
-    this.#taskMeter.recordCounters(await this.#haproxy.counters(isReported))
+    await this.#readCounters()
     return this.#taskMeter.answers(this.#components.clock.monotonicMs())
+  }
+
+  async #readCounters(): Promise<void> {
+    const isReported = ({ targets }: Route): boolean => targets.some(({ id }) => this.#taskMeter.isReported(id))
+    const counters = await this.#haproxy.counters(isReported)
+    this.#taskMeter.recordCounters(counters, this.#components.clock.monotonicMs())
   }
 
   /** Sets the server for the dashboard's requests. The proxy opens and closes its socket. */
@@ -269,6 +274,7 @@ export class HttpProxy implements AssignedProxy {
       return
     }
     this.#taskMeter.follow(this.#assignment, this.#components.clock.monotonicMs())
+    if (this.#taskMeter.needsCounters) void this.#readCounters()
     const linked = linkRoutes(this.#sources(), this.#assignment.listeners.dashboardDomain)
     this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
     const routes = linked.map((route) => {

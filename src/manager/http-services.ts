@@ -152,7 +152,6 @@ function toHttpService(service: Service, view: ReadView): HttpService {
   const labels = routeLabels(all)
   const paths = usersFiles(labels)
   const ports = (service.spec?.endpoint?.ports ?? []).filter(({ protocol }) => protocol === PortProtocol.TCP)
-  const monitorNs = service.spec?.update?.monitorNs
   const converted: HttpService = {
     id: service.id,
     name: service.spec?.annotations?.name ?? '',
@@ -164,7 +163,6 @@ function toHttpService(service: Service, view: ReadView): HttpService {
     scalesToZero: all['essaim.scale.min'] === '0',
     ...(writableMounts(service.spec?.task).length > 0 && { hasGaps: true }),
     ...(service.suspended && { suspended: true }),
-    ...(monitorNs !== undefined && { monitorNs }),
   }
   // A result with user files is not cached, because their secrets can change without a change of the service.
   if (paths.length === 0) cache.set(service, converted)

@@ -1,8 +1,11 @@
-/** Visitors of `shop_web` in a `ReleaseScene`. A model of HAProxy feeds the real meter, whose reports reach the real judge. */
-import { HttpService } from '../../proto/gen/dispatcher.ts'
+/**
+ * Visitors of `shop_web` in a `ReleaseScene`. A model of HAProxy feeds the real meter, whose reports reach the real judge.
+ * If the stack has a service `shop_app`, the program runs there, and `shop_web` only passes the requests on.
+ */
 import { UsageReport } from '../../proto/gen/usage.ts'
 import { SAMPLES_PER_SECOND } from '../../src/ingress/haproxy/profile.ts'
 import { TaskMeter } from '../../src/ingress/task-meter.ts'
+import { HttpChannel } from '../../src/manager/dispatcher/assignments/http-channel.ts'
 import { UsageTable } from '../../src/manager/dispatcher/usage.ts'
 import type { ReleaseScene, TaskStart } from './release-scene.ts'
 
@@ -27,7 +30,7 @@ export interface ModelRequest {
 }
 
 /** Returns the time in milliseconds that the program works on a request; Infinity if it hangs. */
-export type Program = (request: ModelRequest) => number
+export type Program = (request: ModelRequest) => number | 'error'
 
 interface Server extends TaskStart {
   readonly addedAtMs: number
@@ -49,6 +52,7 @@ export class VisitedSite {
   readonly #program: Program
   readonly #meter = new TaskMeter()
   readonly #servers = new Map<string, Server>()
+  readonly #backendsSinceMs = new Map<string, number>()
   #routed: readonly Server[] = []
   #requests = 0
 
@@ -74,7 +78,7 @@ export class VisitedSite {
   }
 
   #followTasks(): void {
-    const { id = '', spec } = this.#scene.service('shop_web') ?? {}
+    const { id = '' } = this.#scene.service('shop_web') ?? {}
     const wanted = this.#scene.tasks('shop_web').filter(({ draining }) => !draining)
     const running = this.#scene.running('shop_web')
     for (const start of running.filter(({ taskId }) => !this.#servers.has(taskId)))
@@ -82,8 +86,10 @@ export class VisitedSite {
     const runs = ({ taskId }: Server): boolean => running.some((start) => start.taskId === taskId)
     this.#routed = wanted.flatMap((task) => this.#servers.get(task.id) ?? []).filter(runs)
     const endpoints = this.#routed.map(({ taskId }) => ({ name: taskId, taskId, address: taskId }))
-    const services = [HttpService.create({ id, monitorNs: spec?.update?.monitorNs })]
+    const items = new HttpChannel().refresh(this.#scene.view)
+    const services = items.flatMap(([, { item }]) => (item?.$case === 'httpService' ? item.value : []))
     this.#meter.follow({ services, endpoints: new Map([[id, endpoints]]) }, this.#nowMs)
+    if (this.#meter.needsCounters) this.#readCounters()
     for (const server of this.#servers.values()) if (!runs(server)) for (const end of server.open) end(BAD_GATEWAY)
   }
 
@@ -109,19 +115,37 @@ export class VisitedSite {
     }
     server.open.add(end)
     const { timeoutMs } = this.#visitors
-    const workMs = this.#program({
-      image: server.image,
-      taskAgeMs: startMs + holdMs - server.addedAtMs,
-      page: (number * GOLDEN_RATIO) % 1,
-    })
-    clock.after(holdMs + Math.min(workMs, timeoutMs), () => end(workMs <= timeoutMs ? OK : CLIENT_LEFT))
+    const backend = this.#scene.service('shop_app') ? this.#chooseBackend(number) : server
+    const workMs =
+      backend &&
+      this.#program({
+        image: backend.image,
+        taskAgeMs: startMs + holdMs - backend.addedAtMs,
+        page: (number * GOLDEN_RATIO) % 1,
+      })
+    if (typeof workMs !== 'number') end(BAD_GATEWAY)
+    else clock.after(holdMs + Math.min(workMs, timeoutMs), () => end(workMs <= timeoutMs ? OK : CLIENT_LEFT))
   }
 
-  #report(): void {
+  #chooseBackend(number: number): Pick<Server, 'image' | 'addedAtMs'> | undefined {
+    const running = this.#scene.running('shop_app')
+    const start = running[number % running.length]
+    if (start === undefined) return undefined
+    const addedAtMs = this.#backendsSinceMs.get(start.taskId) ?? this.#nowMs
+    this.#backendsSinceMs.set(start.taskId, addedAtMs)
+    return { image: start.image, addedAtMs }
+  }
+
+  #readCounters(): void {
     const servers = [...this.#servers.values()]
     this.#meter.recordCounters(
       servers.map(({ taskId, answered, open }) => ({ server: `${taskId}:80`, answered, waiting: open.size })),
+      this.#nowMs,
     )
+  }
+
+  #report(): void {
+    this.#readCounters()
     const usage = this.#scene.cluster.leader()?.manager?.dispatcher.usage
     if (usage instanceof UsageTable) usage.put('w1', UsageReport.create({ answers: this.#meter.answers(this.#nowMs) }))
   }

@@ -20,6 +20,8 @@ export const CAUSES_LEVEL = 8
 export const CONDITIONS_LEVEL = 9
 /** Needed for estimates, for moves and evictions under memory pressure, and for the setting that turns those off. */
 export const ESTIMATES_LEVEL = 9
+/** Needed for `HttpService.stage`. An earlier leader would take the counts of a stage for those of a task. */
+export const WHOLE_STACK_LEVEL = 9
 
 /** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
 export const PROXY_PROTOCOL_LEVEL = 8

@@ -38,7 +38,8 @@ export type ReleaseCause =
   | Cause<'task-failed' | 'job-failed' | 'cannot-start', OfTask & { readonly task: TaskError }>
   /** `task-ended`: with the exit code 0, although it is no job. */
   | Cause<'task-ended' | 'task-interrupted' | 'job-interrupted' | 'update-paused', OfTask>
-  | (TrafficFailure & OfTask)
+  /** With `route`, the requests went to that unchanged service, and the old counts are from before the release. */
+  | (TrafficFailure & OfTask & { readonly route?: string })
   /** Without `reason`, the dependency is gone, or its own step has failed. */
   | Cause<'dependency-failed', OfService & { readonly dependency: string; readonly reason?: ReleaseCause }>
   | Cause<'build-failed' | 'upgrade-failed', OfService & Quoting>
@@ -112,11 +113,11 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'update-paused':
       return `the update of ${cause.service} has stopped, because a new task has failed`
     case 'server-errors':
-      return `the new tasks of ${cause.service} answered ${formatShare(cause)} with a server error${formatOldShare(cause)}`
+      return `${formatServer(cause)} answered ${formatShare(cause)} with a server error${formatOldShare(cause)}`
     case 'no-answers':
-      return `the new tasks of ${cause.service} left ${formatShare(cause)} without an answer${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
+      return `${formatServer(cause)} left ${formatShare(cause)} without an answer${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
     case 'slow-answers':
-      return `the new tasks of ${cause.service} needed more than 2 s for ${formatShare(cause)}${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
+      return `${formatServer(cause)} needed more than 2 s for ${formatShare(cause)}${formatOldShare(cause)}; ${SLOW_START_ADVICE}`
     case 'dependency-failed':
       return `${cause.service} waits for ${cause.dependency}, but ${cause.reason ? formatReleaseCause(cause.reason) : 'it has failed'}`
     case 'build-failed':
@@ -165,5 +166,12 @@ const formatUser = (user: string): string => (user === '' ? '' : ` by ${user}`)
 
 const formatShare = ({ count, requests }: RequestCounts): string => `${count} of ${requests} requests`
 
-const formatOldShare = ({ oldCount, oldRequests }: RequestCounts): string =>
-  oldRequests === 0 ? '' : `; the old tasks did so for ${oldCount} of ${oldRequests}`
+type TrafficCause = Extract<ReleaseCause, TrafficFailure>
+
+const formatServer = ({ service, route }: TrafficCause): string =>
+  route === undefined ? `the new tasks of ${service}` : `after the change of ${service}, ${route}`
+
+function formatOldShare({ oldCount, oldRequests, route }: TrafficCause): string {
+  if (oldRequests === 0) return ''
+  return `; ${route === undefined ? 'the old tasks' : 'before the release, it'} did so for ${oldCount} of ${oldRequests}`
+}

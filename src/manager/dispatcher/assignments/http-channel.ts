@@ -3,9 +3,11 @@
  * from the store again after each change that may concern them, and compared with the previous ones.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { HttpCertificate, type AssignmentChange } from '../../../../proto/gen/dispatcher.ts'
+import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'
+import { WHOLE_STACK_LEVEL } from '../../../shared/base/feature-level.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
 import { httpListeners, httpServices } from '../../http-services.ts'
+import { findStage } from '../../release-stages.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
@@ -62,9 +64,21 @@ function* itemsOf(view: ReadView): Iterable<readonly [string, Item]> {
   const listeners = httpListeners(view)
   if (listeners === undefined) return
   yield [LISTENERS_KEY, { $case: 'httpListeners', value: listeners }]
-  for (const value of httpServices(view)) yield [`http-service:${value.id}`, { $case: 'httpService', value }]
+  for (const service of httpServices(view))
+    yield [`http-service:${service.id}`, { $case: 'httpService', value: withStage(view, service) }]
   for (const value of servedCertificates(view))
     yield [`http-certificate:${value.id}`, { $case: 'httpCertificate', value }]
   for (const value of pendingChallenges(view))
     yield [`http-challenge:${value.token}`, { $case: 'httpChallenge', value }]
+}
+
+function withStage(view: ReadView, service: HttpService): HttpService {
+  if (!service.stack) return service
+  const releases = view.byName('release', service.stack)
+  const hasStages = (view.cluster()?.featureLevel ?? 0) >= WHOLE_STACK_LEVEL
+  return {
+    ...service,
+    ...(hasStages && { stage: findStage(releases) }),
+    ...(releases.some(({ endedAtMs }) => endedAtMs === 0) && { isWatched: true }),
+  }
 }

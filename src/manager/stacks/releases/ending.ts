@@ -30,6 +30,7 @@ import {
   listReleases,
   removeRelease,
 } from './records.ts'
+import { awaitsRecovery } from './recovery.ts'
 import type { Run } from './run.ts'
 import { runsOnce, sharesData, withManualScaling } from './specs.ts'
 import { CONTINUE, WROTE, type ReleaseVerdict } from './step-result.ts'
@@ -182,7 +183,7 @@ export function revert(run: Run): void {
     if (step.state !== StepState.PENDING) follow(run, step, isLate)
     else if (undo(run, step, isLate).kind === 'wrote') return
   }
-  if (run.release.steps.every(hasEnded) && !awaitsLog(run)) finish(run)
+  if (run.release.steps.every(hasEnded) && !awaitsRecovery(run) && !awaitsLog(run)) finish(run)
 }
 
 /** Ends the wait for the earlier versions, once all services have their specs again. A fix may be urgent. */

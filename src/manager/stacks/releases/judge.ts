@@ -10,8 +10,9 @@ import type { TaskCensus } from './observe.ts'
 import { sortByNeeds } from './order.ts'
 import { excusedUntilMs, SERVER_START_MS } from './outages.ts'
 import { hasEnded, isWrite } from './records.ts'
+import { listRouted } from './route-reports.ts'
 import type { Run } from './run.ts'
-import { judgeTraffic, isJudgedByTraffic, awaitsEvidence } from './traffic.ts'
+import { judgeTraffic, awaitsEvidence, awaitsRoutes } from './traffic.ts'
 
 /** The proxies report their counts every second, and a small site needs some seconds for enough requests. */
 const WATCH_REQUESTS_MS = 10_000
@@ -109,17 +110,18 @@ function migratedAtMs(run: Run, job: ReleaseStep, client: ReleaseStep): number {
 /** Returns true when all new tasks of the step have run for long enough, and their requests leave no doubt. */
 export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boolean {
   if (!isSettled(census)) return false
-  const watchMs = chooseWatchMs(run, step, census.service)
+  const watchMs = chooseWatchMs(run, census.service)
+  if (awaitsRoutes(run, step, watchMs)) return false
   // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
   const informedSinceMs = Math.max(run.awakeSinceMs, run.memory.ignoredAtMs)
   if (run.nowMs - informedSinceMs < Math.min(watchMs, WATCH_REQUESTS_MS)) return false
   const running = census.slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
   if (running.some(({ nodeId }) => run.view.get('node', nodeId)?.status?.state === NodeState.UNKNOWN)) return false
-  return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs) && !awaitsEvidence(run, step)
+  return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs) && !awaitsEvidence(run, step, census)
 }
 
-function chooseWatchMs(run: Run, step: ReleaseStep, service: Service): number {
+function chooseWatchMs(run: Run, service: Service): number {
   const monitorNs = service.spec?.update?.monitorNs
   if (monitorNs !== undefined) return nsToMs(monitorNs)
-  return isJudgedByTraffic(run, step, service) ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
+  return listRouted(run).length > 0 ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
 }

@@ -17,6 +17,7 @@ import { abandon, goBack, revert, forgetStack } from './ending.ts'
 import { collectPoints } from './point-steps.ts'
 import { record } from './recording.ts'
 import { isCarriedOut, isInProgress, listReleases, stackOfSpec } from './records.ts'
+import { rememberPreviousStage } from './route-reports.ts'
 import { Run, RunMemory, type RunContext } from './run.ts'
 
 export interface ReleaseLoopComponents {
@@ -187,6 +188,7 @@ export class ReleaseLoop extends RoundLoop {
     if (newest !== undefined && isCarriedOut(newest)) {
       const run = new Run(context, newest)
       collectPoints(run)
+      rememberPreviousStage(run)
       if (newest.state === ReleaseState.RUNNING) advance(run)
       else revert(run)
       run.save()

@@ -53,7 +53,7 @@ export function awaitsNodes(run: Run, seemsToFail: boolean): boolean {
  * Returns the services that the step may need, and that have lost a node during the release: databases, those of
  * `depends_on`, and any other that has no task left.
  */
-export function listLostDependencies(run: Run, { name }: ReleaseStep): readonly Service[] {
+export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name'>): readonly Service[] {
   const { view, content, release } = run
   const { dependsOn } = run.entryOf(name)
   const hasLostNode = (task: Task): boolean => {

@@ -27,6 +27,7 @@ import { listNetworks } from './plan.ts'
 import { describeProgress } from './progress.ts'
 import { addRelease, contentOf, hasEnded, isInProgress, isSameVersion, listReleases } from './records.ts'
 import { MAX_CONTENT_BYTES, newStep, releaseId, sizeOf, specLeftBy, stackOfSpec } from './records.ts'
+import { rememberPreviousStage } from './route-reports.ts'
 import { Run, type RunContext } from './run.ts'
 import { listFieldChanges, listSecretValues, runsOnce } from './specs.ts'
 import { findRunningContent } from './variables/record.ts'
@@ -191,6 +192,7 @@ function toChange(view: ReadView, { name: Name, spec, before }: ReleaseService):
  */
 export function watch(run: Run, isReplaced: boolean): void {
   const { steps, deadlineMs } = run.release
+  rememberPreviousStage(run)
   const states = steps.filter(({ watched }) => watched).map((step) => checkStep(run, step))
   for (const { step, hasStarted } of states) if (hasStarted && !hasEnded(step)) run.end(step)
   const failure = states.find(({ cause }) => cause !== undefined)

@@ -35,8 +35,13 @@ export class RunMemory {
   readonly excusedUntilMs = new Map<string, number>()
   /** By the name of a step. */
   readonly traffic = new Map<string, TrafficMemory>()
-  /** When bad answers were last ignored because of an outage. */
+  /** The same for whole routes, by the name of their service. */
+  readonly routes = new Map<string, TrafficMemory>()
+  /** The stack's current stage, and when this leader first saw it. */
+  stage = { name: '', sinceMs: 0 }
+  /** When bad answers were last ignored. */
   ignoredAtMs = 0
+  hasCheckedRecovery = false
 }
 
 export interface RunContext extends Circumstances {

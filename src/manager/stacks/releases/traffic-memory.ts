@@ -8,9 +8,10 @@ const MAX_OLD_REPORTS = 10_000
 
 /** What one proxy reports about one task. */
 export interface TaskReport extends Answers {
-  /** The ids of the proxy's node and of the task. */
+  /** The ids of the proxy's node and of the task or stage. */
   readonly key: string
   readonly taskId: string
+  readonly stage?: string | undefined
   readonly waits: RequestWaits
 }
 
@@ -23,6 +24,8 @@ export class TrafficMemory {
   hasLostDependency = false
   /** The watch has had its evidence. Two services with long polls may never be free of symptoms at the same moment. */
   hasEvidence = false
+  /** Only for an unchanged route: when its errors first exceeded the limits. */
+  firstErrorsAtMs: number | undefined
   #symptoms: readonly LastingSymptom[] = []
   readonly #old = new Map<string, TaskReport>()
   readonly #ignored = new Map<string, TaskReport>()
@@ -55,7 +58,7 @@ export class TrafficMemory {
     return [...this.#old.values()]
   }
 
-  /** Leaves the counts so far out of the judgement, because a lost node may have caused them. */
+  /** Leaves the counts so far out of the judgement, because a lost node or a restart may have caused them. */
   ignore(reports: readonly TaskReport[]): void {
     for (const report of reports) this.#ignored.set(report.key, report)
   }

@@ -1,83 +1,119 @@
-/** Judges the new tasks of a service by what the proxies report about their requests. */
+/** Verifies a step by what the proxies report: about its new tasks, and about the unchanged routes in front of them. */
 import { TaskState } from '../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../proto/gen/objects.ts'
-import { RequestWaits } from '../../../../proto/gen/usage.ts'
+import type { RequestWaits } from '../../../../proto/gen/usage.ts'
+import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
 import { keepsCauses } from '../../causes.ts'
-import { hasRoutes } from '../../http-services.ts'
+import { findPhase } from '../../release-stages.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
 import type { TaskCensus } from './observe.ts'
 import { isInOutage, listLostDependencies } from './outages.ts'
+import { findResponsibleStep, listReports, listRouted, measureStageMs, memoryIn, readStages } from './route-reports.ts'
 import type { Run } from './run.ts'
-import { type TaskReport, type LastingSymptom, TrafficMemory } from './traffic-memory.ts'
+import type { TaskReport, LastingSymptom, TrafficMemory } from './traffic-memory.ts'
 import { allowForGap, listSymptoms, sumWaits } from './waits.ts'
 
 /** A shorter wait for evidence is not worth a note. */
 const NOTABLE_WAIT_MS = 3_000
+/** After the restart of a server, each pooled connection to it may fail once. */
+const RECONNECT_MS = 3_000
 
+/** The requests of one service with routes. */
 interface Traffic {
-  readonly newTasks: readonly Task[]
-  readonly ofOldTasks: readonly TaskReport[]
-  readonly ofNewTasks: readonly TaskReport[]
+  readonly name: string
+  readonly memory: TrafficMemory
+  readonly old: readonly TaskReport[]
+  readonly fresh: readonly TaskReport[]
   /** Without outages, and without the new tasks that have lost their node. A machine that shuts down refuses connections. */
   readonly judged: readonly TaskReport[]
 }
 
-/** A new service has no earlier version that would answer better. */
-export function isJudgedByTraffic(run: Run, { name }: ReleaseStep, service: Service): boolean {
-  return !run.creates(name) && hasRoutes(service, run.view)
+/** Returns the services by whose requests the step is verified. */
+function listJudgedRoutes(run: Run, step: ReleaseStep): readonly Service[] {
+  return listRouted(run).filter((routed) => findResponsibleStep(run, routed)?.name === step.name)
 }
 
-/** Returns a cause if the new tasks serve their requests clearly worse than the old ones did. Call it in every round. */
+/** Returns a cause if requests are served clearly worse than before the step. Call it in every round. */
 export function judgeTraffic(run: Run, step: ReleaseStep, census: TaskCensus): ReleaseCause | undefined {
-  if (!isJudgedByTraffic(run, step, census.service)) return undefined
-  const memory = memoryOf(run, step)
-  const traffic = readTraffic(run, step, census)
+  const newTasks = listNewTasks(step, census)
+  const hasGap = newTasks.some(({ exclusive }) => exclusive)
+  for (const traffic of readTraffic(run, step, census)) {
+    const failure = findTrafficFailure(run, traffic, hasGap)
+    const isOwn = traffic.name === step.name
+    if (!isOwn && excuseFirstErrors(run, traffic, failure)) continue
+    if (failure === undefined || hasLostDependency(run, step, traffic)) continue
+    const running = newTasks.find((task) => stateOf(task) === TaskState.RUNNING)
+    return { ...failure, service: step.name, taskId: running?.id ?? '', ...(!isOwn && { route: traffic.name }) }
+  }
+  return undefined
+}
+
+function findTrafficFailure(run: Run, traffic: Traffic, hasGap: boolean): TrafficFailure | undefined {
   if (isInOutage(run)) {
-    ignoreOutage(run, step, traffic)
+    ignoreOutage(run, traffic)
     return undefined
   }
-
-  const symptoms = listSymptoms(waitsOf(traffic.ofOldTasks), waitsOf(traffic.judged))
-  const hasGap = traffic.newTasks.some(({ exclusive }) => exclusive)
+  const { memory, old, judged } = traffic
+  const symptoms = listSymptoms(waitsOf(old), waitsOf(judged))
   memory.setSymptoms(hasGap ? symptoms.map(allowForGap) : symptoms, run.nowMs)
   const overdue = memory.symptoms.filter((symptom) => isOverdue(run, symptom))
-  const failure = compareErrors(traffic) ?? overdue.find((symptom) => symptom.failure)?.failure
-  if (failure === undefined || hasLostDependency(run, step)) return undefined
-  const running = traffic.newTasks.find((task) => stateOf(task) === TaskState.RUNNING)
-  return { ...failure, service: step.name, taskId: running?.id ?? '' }
+  return compareErrors(traffic) ?? overdue.find((symptom) => symptom.failure)?.failure
 }
 
 const isOverdue = ({ nowMs }: Run, { sinceMs, limitMs }: LastingSymptom): boolean => nowMs - sinceMs >= limitMs
 
 /** Discards the bad answers so far, and lets the watch begin again. */
-function ignoreOutage(run: Run, step: ReleaseStep, { ofOldTasks, ofNewTasks }: Traffic): void {
-  const memory = memoryOf(run, step)
-  memory.setSymptoms([], run.nowMs)
-  const counted = ofNewTasks.map((report) => memory.withoutIgnored(report))
-  const hasErrors = sumAnswers(counted).errors > 0
-  if (!hasErrors && listSymptoms(waitsOf(ofOldTasks), waitsOf(counted)).length === 0) return
-  memory.ignore(ofNewTasks)
+function restartWatch(run: Run, { memory, fresh }: Traffic): void {
+  memory.ignore(fresh)
   run.memory.ignoredAtMs = run.nowMs
+}
+
+/** Gives unchanged tasks one chance to reconnect. Returns true while their errors are discarded. */
+function excuseFirstErrors(run: Run, traffic: Traffic, failure: TrafficFailure | undefined): boolean {
+  const { memory } = traffic
+  if (failure?.code === 'server-errors') memory.firstErrorsAtMs ??= run.nowMs
+  if (memory.firstErrorsAtMs === undefined || run.nowMs - memory.firstErrorsAtMs > RECONNECT_MS) return false
+  restartWatch(run, traffic)
+  return true
+}
+
+function ignoreOutage(run: Run, traffic: Traffic): void {
+  const { name, memory, old, fresh } = traffic
+  memory.setSymptoms([], run.nowMs)
+  const counted = fresh.map((report) => memory.withoutIgnored(report))
+  const hasErrors = sumAnswers(counted).errors > 0
+  if (!hasErrors && listSymptoms(waitsOf(old), waitsOf(counted)).length === 0) return
+  restartWatch(run, traffic)
   const what = hasErrors ? 'server errors' : 'waiting requests'
-  run.note(`the ${what} of ${step.name} were not counted while a node of the stack was silent`)
+  run.note(`the ${what} of ${name} were not counted while a node of the stack was silent`)
+}
+
+/** Returns true until the unchanged routes in front of the step have been watched for `watchMs` after the last update. */
+export function awaitsRoutes(run: Run, step: ReleaseStep, watchMs: number): boolean {
+  if (listJudgedRoutes(run, step).every((routed) => nameOf(routed) === step.name)) return false
+  return findPhase(run.release) !== 'changed' || measureStageMs(run) < watchMs
 }
 
 /** Returns true while waiting requests leave it open whether the new tasks work. Call it when their watch would end. */
-export function awaitsEvidence(run: Run, step: ReleaseStep): boolean {
-  const memory = memoryOf(run, step)
+export function awaitsEvidence(run: Run, step: ReleaseStep, census: TaskCensus): boolean {
+  const unclear = readTraffic(run, step, census).filter((traffic) => lacksEvidence(run, traffic))
+  return unclear.length > 0
+}
+
+function lacksEvidence(run: Run, { name, memory }: Traffic): boolean {
   const open = memory.symptoms.filter((symptom) => !isOverdue(run, symptom))
   if (open.length === 0) memory.hasEvidence = true
   if (memory.hasEvidence && open.every(({ failure }) => failure === undefined)) return false
   if (open.some(({ sinceMs }) => run.nowMs - sinceMs >= NOTABLE_WAIT_MS))
-    run.note(`${step.name} was watched for longer, because requests waited for its answers`)
+    run.note(`${name} was watched for longer, because requests waited for its answers`)
   return true
 }
 
 function compareErrors(traffic: Traffic): TrafficFailure | undefined {
-  const old = sumAnswers(traffic.ofOldTasks)
+  const old = sumAnswers(traffic.old)
   const fresh = sumAnswers(traffic.judged)
   if (!isWorse(old, fresh)) return undefined
   return {
@@ -91,39 +127,50 @@ function compareErrors(traffic: Traffic): TrafficFailure | undefined {
 
 /** Says so if the requests were too few to judge the service by. */
 export function noteFewRequests(run: Run, step: ReleaseStep, census: TaskCensus): void {
-  if (!isJudgedByTraffic(run, step, census.service)) return
-  const { requests } = sumAnswers(readTraffic(run, step, census).judged)
-  if (requests < MIN_REQUESTS)
-    run.note(`${step.name} got too few requests to judge its answers, so only its health was checked`)
+  const all = readTraffic(run, step, census)
+  const own = all.filter(({ name }) => name === step.name)
+  const relevant = own.length > 0 ? own : all
+  if (relevant.length === 0 || relevant.some(({ judged }) => sumAnswers(judged).requests >= MIN_REQUESTS)) return
+  run.note(
+    own.length > 0
+      ? `${step.name} got too few requests to judge its answers, so only its health was checked`
+      : `the stack's routes got too few requests to judge ${step.name}, so only its health was checked`,
+  )
 }
 
-function readTraffic(run: Run, step: ReleaseStep, { service, slots }: TaskCensus): Traffic {
-  const newTasks = slots.flat().filter((task) => createdAtMs(task) >= step.startedAtMs)
+function listNewTasks(step: ReleaseStep, { slots }: TaskCensus): readonly Task[] {
+  return slots.flat().filter((task) => createdAtMs(task) >= step.startedAtMs)
+}
+
+function readTraffic(run: Run, step: ReleaseStep, census: TaskCensus): readonly Traffic[] {
+  return listJudgedRoutes(run, step).flatMap((routed) => {
+    if (nameOf(routed) === step.name) return readOwnTraffic(run, step, census)
+    // Until then, the errors may be those of the old version, or of a planned pause.
+    return findPhase(run.release) === 'changed' ? readUnchangedRoute(run, routed) : []
+  })
+}
+
+function readOwnTraffic(run: Run, step: ReleaseStep, census: TaskCensus): Traffic {
+  const newTasks = listNewTasks(step, census)
   const newIds = new Set(newTasks.map(({ id }) => id))
   const judgedIds = new Set(newTasks.filter((task) => !hasLostNode(run, task)).map(({ id }) => id))
-  const reports = listReports(run, service)
+  const reports = listReports(run, census.service).filter(({ stage }) => stage === undefined)
   const old = reports.filter(({ taskId }) => !newIds.has(taskId) && ranPreviousVersion(run, step, taskId))
-  const memory = memoryOf(run, step)
+  const memory = memoryIn(run.memory.traffic, step.name)
   return {
-    newTasks,
-    ofOldTasks: memory.keepOld(old),
-    ofNewTasks: reports.filter(({ taskId }) => newIds.has(taskId)),
+    name: step.name,
+    memory,
+    old: memory.keepOld(old),
+    fresh: reports.filter(({ taskId }) => newIds.has(taskId)),
     judged: reports.filter(({ taskId }) => judgedIds.has(taskId)).map((report) => memory.withoutIgnored(report)),
   }
 }
 
-function listReports(run: Run, { id }: Service): readonly TaskReport[] {
-  return [...run.context.usage.reports()].flatMap(([nodeId, { answers }]) =>
-    answers
-      .filter(({ serviceId }) => serviceId === id)
-      .map((each) => ({ ...each, waits: each.waits ?? RequestWaits.create(), key: `${nodeId} ${each.taskId}` })),
-  )
-}
-
-function memoryOf({ memory }: Run, { name }: ReleaseStep): TrafficMemory {
-  const known = memory.traffic.get(name) ?? new TrafficMemory()
-  memory.traffic.set(name, known)
-  return known
+function readUnchangedRoute(run: Run, routed: Service): Traffic {
+  const name = nameOf(routed)
+  const memory = memoryIn(run.memory.routes, name)
+  const { before, current } = readStages(run, routed)
+  return { name, memory, old: before, fresh: current, judged: current.map((report) => memory.withoutIgnored(report)) }
 }
 
 const waitsOf = (reports: readonly TaskReport[]): RequestWaits => sumWaits(reports.map(({ waits }) => waits))
@@ -142,12 +189,12 @@ function ranPreviousVersion(run: Run, { name }: ReleaseStep, taskId: string): bo
   return isSameTask({ ...spec, placement: previous.placement, forceUpdate: previous.forceUpdate }, previous)
 }
 
-/** Returns true if a service that the step needs has lost a node at any time during the release. */
-function hasLostDependency(run: Run, step: ReleaseStep): boolean {
-  if (step.lostDependency === true || memoryOf(run, step).hasLostDependency) return true
-  if (listLostDependencies(run, step).length === 0) return false
+/** Returns true if a service that the step or the route needs has lost a node at any time during the release. */
+function hasLostDependency(run: Run, step: ReleaseStep, { name, memory }: Traffic): boolean {
+  if (step.lostDependency === true || memory.hasLostDependency) return true
+  if ([step, { name }].every((client) => listLostDependencies(run, client).length === 0)) return false
   if (keepsCauses(run.view)) run.changeStep(step, { lostDependency: true })
-  else memoryOf(run, step).hasLostDependency = true
-  run.note(`the server errors of ${step.name} were not judged, because a service that it needs has lost its node`)
+  else memory.hasLostDependency = true
+  run.note(`the server errors of ${name} were not judged, because a service that it needs has lost its node`)
   return true
 }

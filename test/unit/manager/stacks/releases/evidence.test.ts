@@ -15,6 +15,8 @@ const FAST: Program = () => 30
 interface Site extends Visitors {
   readonly replicas: number
   readonly order: UpdateOrder
+  /** The release changes a service behind the one with the route. */
+  readonly isBehindProxy: boolean
 }
 
 const SITE = {
@@ -25,6 +27,7 @@ const SITE = {
   pollers: fc.constantFrom(0, 0, 1, 12),
   pollMs: fc.constantFrom(5_000, 25_000, 55_000),
   timeoutMs: fc.constantFrom(1_000, 5_000, 15_000, HOUR_MS),
+  isBehindProxy: fc.boolean(),
 }
 const sites = fc.record(SITE)
 const busySites = fc.record({
@@ -41,29 +44,35 @@ const STEADY: Site = {
   pollers: 0,
   pollMs: 0,
   timeoutMs: HOUR_MS,
+  isBehindProxy: false,
 }
+const PROXIED: Site = { ...STEADY, order: UpdateOrder.STOP_FIRST, isBehindProxy: true }
 
 async function begin(site: Site, old: Program, fresh: Program, change: ServiceSketch = {}) {
   const scene = await ReleaseScene.start()
   await scene.enableHttp()
-  const web = {
-    host: 'shop.test',
+  const app = {
     replicas: site.replicas,
     update: { order: site.order },
     constraint: 'node.hostname==w1',
   }
   const db = { image: 'postgres:16', folder: '/srv/db', constraint: 'node.hostname==w2' }
-  await scene.deploy({ services: { web, db } })
+  const route = { host: 'shop.test', constraint: app.constraint }
+  const toStack = (version: ServiceSketch) => ({
+    services: site.isBehindProxy ? { web: route, app: version, db } : { web: { ...route, ...version }, db },
+  })
+  await scene.deploy(toStack(app))
   new VisitedSite(scene, site, (request) => (request.image === 'app:1' ? old : fresh)(request)).start()
   await scene.run(40_000)
-  return { scene, begun: await scene.begin({ services: { web: { ...web, image: 'app:2', ...change }, db } }) }
+  const next = toStack({ ...app, image: 'app:2', ...change })
+  return { scene, next, begun: await scene.begin(next) }
 }
 
 /** Returns the code of the release's cause, or `complete`. */
 async function release(...settings: Parameters<typeof begin>): Promise<string> {
   const { scene, begun } = await begin(...settings)
   const { State } = await scene.end(begun)
-  assert.equal(scene.imageOf('shop_web'), State === 'complete' ? 'app:2' : 'app:1')
+  assert.equal(scene.imageOf('shop_app') ?? scene.imageOf('shop_web'), State === 'complete' ? 'app:2' : 'app:1')
   return findReleaseCause(scene.view.get('release', 'shop/2') ?? assert.fail())?.code ?? State
 }
 
@@ -188,4 +197,49 @@ test("requests that hang because the database's node is lost are no failure", as
   const { State, Notes } = await scene.end(begun)
   assert.equal(State, 'complete')
   assert.match(Notes.join(), /a service that it needs has lost its node/)
+})
+
+const failing =
+  (percent: number): Program =>
+  ({ page }) =>
+    page * 100 < percent ? 'error' : 30
+
+test('a version in which pages fail rolls back, wherever the route is', () =>
+  check(busySites, { min: 20, max: 100 }, /server-errors/, (site, percent) => release(site, FAST, failing(percent))))
+
+test('errors that were there before do not block a partial fix', () =>
+  check(sites, { min: 20, max: 100 }, /complete/, (site, percent) =>
+    release({ ...site, pollers: 0 }, failing(percent), failing(percent - 10)),
+  ))
+
+test('a proxy may fail for a moment while it reconnects', async () => {
+  assert.equal(await release(PROXIED, FAST, ({ taskAgeMs }) => (taskAgeMs < 3_000 ? 'error' : 30)), 'complete')
+})
+
+test('the errors of a failed release behind a proxy do not excuse those of the next one', async () => {
+  const { scene, begun, next } = await begin(PROXIED, FAST, failing(100))
+  for (const { Error, Notes } of [await scene.end(begun), await scene.deploy(next)]) {
+    assert.match(Error!, /after the change of shop_app, shop_web answered .* before the release, it did so for 0 of/)
+    assert.deepEqual(Notes, [])
+  }
+})
+
+for (const site of [STEADY, PROXIED])
+  test(`a rollback that does not help says so${site.isBehindProxy ? ', behind a proxy' : ''}`, async () => {
+    let isDataBroken = false
+    const breaksData: Program = () => {
+      isDataBroken = true
+      return 'error'
+    }
+    const { scene, begun } = await begin(site, () => (isDataBroken ? 'error' : 30), breaksData)
+    assert.match((await scene.end(begun)).Notes.join(), /not recovered: shop_web still answers .*rollback --data/)
+  })
+
+test('errors behind a proxy are no failure if the database has lost its node', async () => {
+  let isLost = false
+  const { scene, begun } = await begin(PROXIED, FAST, () => (isLost ? 'error' : 30))
+  await scene.run(4_000)
+  scene.running('shop_db')[0]?.worker.crash(true)
+  isLost = true
+  assert.equal((await scene.end(begun)).State, 'complete')
 })

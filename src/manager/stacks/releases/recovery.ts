@@ -1,0 +1,55 @@
+/** Checks that an automatic rollback has helped. The earlier code may not work with what the release has done to the data. */
+import type { Service } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { findPhase } from '../../release-stages.ts'
+import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
+import { findStateBefore, hasAllPoints } from './data-history.ts'
+import { listReports, listRouted, measureStageMs, readStages } from './route-reports.ts'
+import type { Run } from './run.ts'
+import { listSymptoms, sumWaits } from './waits.ts'
+
+/** The longest check. It delays the fix, because a stack has only one release in progress. */
+const CHECK_MS = 10_000
+/** This many requests without an error end the check early. */
+const ENOUGH_REQUESTS = 2 * MIN_REQUESTS
+
+/** Returns true while the check lasts. Then it adds a note for each route that still fails. Call it after the last step. */
+export function awaitsRecovery(run: Run): boolean {
+  if (run.memory.hasCheckedRecovery || run.release.cancelled || findPhase(run.release) !== 'reverted') return false
+  const doubtful = listRouted(run).filter((routed) => hasVisitors(run, routed) && !hasRecovered(run, routed))
+  if (doubtful.length > 0 && measureStageMs(run) < CHECK_MS) return true
+  run.memory.hasCheckedRecovery = true
+  for (const routed of doubtful) {
+    const failure = describeFailure(run, routed)
+    if (failure !== undefined) run.note(`the site has not recovered: ${nameOf(routed)} ${failure}; ${advise(run)}`)
+  }
+  return false
+}
+
+function hasVisitors(run: Run, routed: Service): boolean {
+  const ofStages = listReports(run, routed).filter(({ stage }) => stage !== undefined)
+  return sumAnswers(ofStages).requests >= MIN_REQUESTS
+}
+
+function hasRecovered(run: Run, routed: Service): boolean {
+  const { requests, errors } = sumAnswers(readStages(run, routed).current)
+  return requests >= ENOUGH_REQUESTS && errors === 0 && describeFailure(run, routed) === undefined
+}
+
+function describeFailure(run: Run, routed: Service): string | undefined {
+  const { before, current } = readStages(run, routed)
+  const answers = sumAnswers(current)
+  if (isWorse(sumAnswers(before), answers))
+    return `still answers ${answers.errors} of ${answers.requests} requests with a server error`
+  const waits = sumWaits(current.map((report) => report.waits))
+  const symptoms = listSymptoms(sumWaits(before.map((report) => report.waits)), waits)
+  const hangs = symptoms.some(({ name }) => name === 'hanging' || name === 'abandoned')
+  return hangs ? 'still leaves requests without an answer' : undefined
+}
+
+function advise({ view, release }: Run): string {
+  const before = findStateBefore(view, release)
+  if (before === undefined || !hasAllPoints(view, release))
+    return 'if the release has changed data, see "essaim volume history", because "rollback --data" has no restore point for it'
+  return `the earlier code may need the earlier data: "essaim stack rollback --data ${release.stack} ${before.number}"`
+}

@@ -1,0 +1,72 @@
+/** Reads what the proxies report about the routes of a release's stack. */
+import { StepKind, type ReleaseStep, type Service } from '../../../../proto/gen/objects.ts'
+import { RequestWaits } from '../../../../proto/gen/usage.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { hasRoutes } from '../../http-services.ts'
+import { findPhase, findStage } from '../../release-stages.ts'
+import { sortByNeeds } from './order.ts'
+import { listReleases } from './records.ts'
+import type { Run } from './run.ts'
+import { TrafficMemory, type TaskReport } from './traffic-memory.ts'
+
+export function listReports(run: Run, { id }: Service): readonly TaskReport[] {
+  return [...run.context.usage.reports()].flatMap(([nodeId, { answers }]) =>
+    answers
+      .filter(({ serviceId }) => serviceId === id)
+      .map((each) => ({
+        ...each,
+        waits: each.waits ?? RequestWaits.create(),
+        key: `${nodeId} ${each.stage ?? each.taskId}`,
+      })),
+  )
+}
+
+export function memoryIn(memories: Map<string, TrafficMemory>, name: string): TrafficMemory {
+  const known = memories.get(name) ?? new TrafficMemory()
+  memories.set(name, known)
+  return known
+}
+
+/** Returns the stack's services with routes. A new one is left out, because it has no earlier state to compare with. */
+export function listRouted(run: Run): readonly Service[] {
+  if (run.view.cluster()?.http?.enabled !== true) return []
+  const isNew = (name: string): boolean => run.changeOf(name) !== undefined && run.creates(name)
+  return run.content.services
+    .flatMap(({ name }) => run.serviceOf(name) ?? [])
+    .filter((service) => hasRoutes(service, run.view) && !isNew(nameOf(service)))
+}
+
+/** Returns the reports about a service from before the release, and from its current stage. */
+export function readStages(run: Run, routed: Service): Record<'before' | 'current', readonly TaskReport[]> {
+  const { view, release, memory } = run
+  const previous = findStage(listReleases(view, release.stack).filter(({ number }) => number < release.number))
+  const current = findStage([release])
+  const reports = listReports(run, routed)
+  return {
+    before: memoryIn(memory.routes, nameOf(routed)).keepOld(reports.filter(({ stage }) => stage === previous)),
+    current: reports.filter(({ stage }) => stage === current),
+  }
+}
+
+/** Call this in every round. The proxies forget the previous stage after two minutes, and a migration may take longer. */
+export function rememberPreviousStage(run: Run): void {
+  if (findPhase(run.release) !== undefined) for (const routed of listRouted(run)) readStages(run, routed)
+}
+
+/** Returns for how long this leader has observed the current stage, counted from the first call. */
+export function measureStageMs({ release, memory, nowMs }: Run): number {
+  const name = findStage([release])
+  if (memory.stage.name !== name) memory.stage = { name, sinceMs: nowMs }
+  return nowMs - memory.stage.sinceMs
+}
+
+/**
+ * Returns the step that fails if the service's routes get worse: its own, or else the most likely cause. That step's
+ * `update_config` applies, and the user gets its log.
+ */
+export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | undefined {
+  const steps = run.release.steps.filter(({ kind, watched }) => kind === StepKind.UPDATE && watched)
+  const nearestFirst = sortByNeeds([nameOf(routed)], (name) => run.entryOf(name).dependsOn).toReversed()
+  const needed = nearestFirst.flatMap((name) => steps.filter((step) => step.name === name))
+  return needed[0] ?? steps.at(-1)
+}
