@@ -73,6 +73,7 @@ const SIBLINGS = {
     'api-types': ['base'],
     syntax: ['base'],
     causes: ['base', 'api-types'],
+    eviction: ['causes'],
     ipam: ['base'],
     replication: ['base'],
     'http-routes': ['base', 'api-types'],

@@ -21,6 +21,11 @@ export const DATABASE_HOLDERS = ['container', 'old-task', 'replica', 'other-serv
 /** Who uses the files that a database server waits for. An `old-task` is of the same slot, and a `replica` of another. */
 export type DatabaseHolder = (typeof DATABASE_HOLDERS)[number]
 
+export const EVICTION_REASONS = ['expendable', 'arrived', 'grown', 'displaced'] as const
+
+/** Why a node has chosen this task. A `displaced` task has made room for one with data or a reservation. */
+export type EvictionReason = (typeof EVICTION_REASONS)[number]
+
 export type TaskCause =
   | { readonly code: (typeof PLAIN_CODES)[number] }
   | { readonly code: 'exited' | 'node-down' | 'node-out-of-memory'; readonly exitCode: number }

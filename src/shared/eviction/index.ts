@@ -1,0 +1,9 @@
+/**
+ * Decides which container loses when a node's memory runs out. Pure. docs/design/eviction.md explains the rules.
+ *
+ * Callers keep a `MemoryHistory` for each running container, add readings to it, and call `chooseVictim`. They evict one
+ * container at a time, and measure again when it has exited.
+ */
+export { addReading, adoptHistory, findSteadyGrowth, NEW_HISTORY, type MemoryHistory } from './history.ts'
+export { planOomScores, planStartScore, SUSPECT_SCORE, EXPENDABLE_SCORE } from './oom-scores.ts'
+export { chooseVictim, isOomImminent, type MemoryRoom, type MemoryUser, type Victim } from './victims.ts'
