@@ -1,6 +1,7 @@
 /** Captures the files of several volumes at one moment, as a power cut would leave them. */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, deadlineExceeded, failedPrecondition } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
@@ -40,6 +41,12 @@ export interface WantedVolume {
   readonly dataId: string
   readonly generation: number
 }
+
+export const toWanted = ({ name, secretHash, generation }: Volume): WantedVolume => ({
+  name,
+  dataId: secretHash,
+  generation,
+})
 
 /** A shorter pass leaves so few changes that another one would not shorten the pause. */
 const SHORT_PASS_MS = 2_000

@@ -3,7 +3,7 @@ import type { Volume } from '../../../proto/gen/objects.ts'
 import { claimSpace, usedSpace, type KeptData, type LiveVolume, type PointFacts } from '../../runtime/volume/index.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { copyOnce, requireVolume, whileUnchanged, type FolderCopy, type WantedVolume } from '../backup/capture.ts'
+import { copyOnce, requireVolume, toWanted, whileUnchanged, type FolderCopy } from '../backup/capture.ts'
 import type { PointComponents } from './contract.ts'
 import { placeOf, type PointSpace } from './space.ts'
 import { toDescription } from './store.ts'
@@ -18,12 +18,6 @@ interface Draft {
   /** Undefined if the volume has snapshots. */
   readonly copy: FolderCopy | undefined
 }
-
-export const toWanted = ({ name, secretHash, generation }: Volume): WantedVolume => ({
-  name,
-  dataId: secretHash,
-  generation,
-})
 
 /** Calls must not overlap. Disposing deletes what was prepared and not taken. */
 export class PointCapture implements AsyncDisposable {
@@ -47,9 +41,19 @@ export class PointCapture implements AsyncDisposable {
     const live = requireVolume(disk, toWanted(volume))
     const { copy } = this.#drafts.get(live.dataId) ?? (await this.#createDraft(volume, live, maxBytes, signal))
     if (copy === undefined) return
-    if (copy.since !== undefined && (!live.isMounted || clock.wallMs() - copy.since.wallMs < REPEAT_AFTER_MS)) return
+    if (copy.since !== undefined) {
+      const grownBytes = (await usedSpace(copy.source, signal)) - (await usedSpace(copy.target, signal))
+      if (grownBytes > 0) await this.#space.require('disk', grownBytes)
+      if (!live.isMounted || clock.wallMs() - copy.since.wallMs < REPEAT_AFTER_MS) return
+    }
+    await this.#copy(copy, { live: true, signal })
+  }
+
+  /** @throws resource-exhausted `no-space` before the pass takes the space that the services need */
+  async #copy(copy: FolderCopy, { live, signal }: { readonly live: boolean; readonly signal: AbortSignal }) {
+    const { clock } = this.#components
     using claim = await claimSpace(clock, copy.target, { bytes: 0, purpose: 'the restore point' })
-    await copyOnce(clock, [copy], { live: true, signal: AbortSignal.any([signal, claim.signal]) })
+    await copyOnce(clock, [copy], { live, signal: AbortSignal.any([signal, claim.signal]) })
   }
 
   async #createDraft(volume: Volume, live: LiveVolume, maxBytes: number, signal: AbortSignal): Promise<Draft> {
@@ -79,7 +83,7 @@ export class PointCapture implements AsyncDisposable {
     const inPool = drafts.filter(({ copy }) => copy === undefined)
     const capture = async (signal: AbortSignal): Promise<void> => {
       for (const { live, data } of inPool) await snapshots.take(live, data.path, 'read-only')
-      await copyOnce(clock, copies, { live: false, signal })
+      for (const copy of copies) await this.#copy(copy, { live: false, signal })
     }
     // One snapshot is atomic, so nothing has to pause.
     if (copies.length === 0 && inPool.length <= 1) await capture(options.signal)

@@ -6,6 +6,7 @@
  * of the pass before, and the receiver makes its copies of them look different.
  */
 import { closeSync, fstatSync, openSync, utimesSync } from 'node:fs'
+import { truncate } from 'node:fs/promises'
 import { uptime } from 'node:os'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
@@ -75,14 +76,30 @@ export async function* changedFiles(folder: string, mark: PassMark | undefined, 
 }
 
 /** Makes rsync compare the content of these files. The paths may be hostile. Those that are no files are skipped. */
-export async function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
+export function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
+  return changeFiles(folder, paths, (file) => utimesSync(file, OUTDATED_TIME, OUTDATED_TIME))
+}
+
+/**
+ * As `markOutdated`, for a copy within the node. rsync reuses no blocks there, but keeps the old file until the new one is
+ * complete. A volume with one large file would need its space twice.
+ */
+export function truncateOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
+  return changeFiles(folder, paths, (file) => truncate(file))
+}
+
+async function changeFiles(
+  folder: string,
+  paths: AsyncIterable<string>,
+  change: (file: string) => Promise<void> | void,
+) {
   const root = openSync(folder, OPEN_FOLDER)
   try {
     for await (const path of paths) {
       const fd = openExisting(root, path)
       if (fd === undefined) continue
       try {
-        if (fstatSync(fd).isFile()) utimesSync(`/proc/self/fd/${fd}`, OUTDATED_TIME, OUTDATED_TIME)
+        if (fstatSync(fd).isFile()) await change(`/proc/self/fd/${fd}`)
       } finally {
         closeSync(fd)
       }

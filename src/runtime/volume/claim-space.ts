@@ -5,7 +5,8 @@ import { resourceExhausted } from '../../shared/base/errors.ts'
 
 /** Space that a copy leaves to the services: a twentieth of the disk, and at most this. */
 const RESERVE_BYTES = 1 << 30
-const SPACE_CHECK_MS = 250
+/** A fast disk writes about 50 MB in this time. */
+const SPACE_CHECK_MS = 50
 
 async function spareBytes(folder: string): Promise<number> {
   const { bavail, blocks, bsize } = await statfs(folder)

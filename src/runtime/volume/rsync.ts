@@ -8,7 +8,7 @@ import type { Duplex } from 'node:stream'
 import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FileRights } from '../confined/index.ts'
-import { changedFiles, markOutdated, markPass, type PassMark } from './changed-files.ts'
+import { changedFiles, markPass, truncateOutdated, type PassMark } from './changed-files.ts'
 
 const OPTIONS = [
   ...['--archive', '--hard-links', '--acls', '--xattrs', '--sparse', '--numeric-ids'],
@@ -64,7 +64,7 @@ export async function copyFolder(
   options: PassOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
 ): Promise<PassMark> {
   const mark = await markPass(source, options.clock)
-  await markOutdated(target, changedFiles(source, options.since, options.clock))
+  await truncateOutdated(target, changedFiles(source, options.since, options.clock))
   if (options.since === undefined) await maybeShareBlocks(source, target, options)
   const rsync = runConfined({
     command: ['rsync', ...OPTIONS, '/source/', '/volume/'],

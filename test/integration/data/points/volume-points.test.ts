@@ -103,6 +103,7 @@ function order(release: number, goal: PointGoal) {
   const limits = { maxBytes: 1e9, maxPauseMs: 60_000 }
   const dataId = assigned.get('db')!.secretHash
   assign('db', {
+    origin: { ...assigned.get('db')!.origin!, release: release - 1 },
     pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...limits }),
   })
   return eventually('the answer', async () => assigned.get('db')!.pointOrder!.result)
@@ -202,6 +203,19 @@ test('a volume that fills the disk gets no point, but can be removed and restore
   assign('other', Volume.create())
   await eventually('the old link to be gone', async () => statSync(fileOf('db')).nlink === 1)
   assert.equal(statSync(fileOf('db')).size, 60 * MB)
+})
+
+test('the point of one large file that changes needs its space only once, and fails early if the file has grown', async () => {
+  await create('db', Buffer.alloc(41 * MB, 1))
+  await order(1, PointGoal.PREPARE)
+  writeFileSync(fileOf('db'), Buffer.alloc(52 * MB, 2))
+  assert.match((await order(1, PointGoal.TAKE)).reason, /the disk of its node is too full/)
+  await eventually('the space of the draft', async () => freeBytes() > 40 * MB)
+  writeFileSync(fileOf('db'), Buffer.alloc(41 * MB, 1))
+  await order(2, PointGoal.PREPARE)
+  writeFileSync(fileOf('db'), 'changed', { flag: 'r+' })
+  assert.equal((await order(2, PointGoal.TAKE)).state, PointState.TAKEN)
+  assert.ok(await hasSameFiles(fileOf('db', '.'), points.store.list()[0]!.data.path, signal))
 })
 
 test('caches yield first, then older points; the last ones only to live data, and replaced data never', async () => {
