@@ -1,5 +1,5 @@
 /** Decides how long restore points are kept, and in which order they yield when space is short. Pure. */
-import { PointKind } from '../../../proto/gen/objects.ts'
+import { PointKind, type DataOrigin } from '../../../proto/gen/objects.ts'
 import type { Space } from './contract.ts'
 
 const MINUTE_MS = 60_000
@@ -20,7 +20,7 @@ export interface Retained {
   readonly timeMs: number
   readonly beforeRelease: number
   readonly isSnapshot: boolean
-  readonly volume: { readonly id: string; readonly origin?: { readonly disposable: boolean } | undefined }
+  readonly volume: { readonly id: string; readonly origin?: Pick<DataOrigin, 'disposable' | 'release'> | undefined }
 }
 
 /** Returns each point with the later ones of its volume and kind. @param points the oldest first */
@@ -29,8 +29,24 @@ function withLater<Point extends Retained>(points: readonly Point[]) {
   return series.flatMap((own) => own.map((point, index) => ({ point, later: own.slice(index + 1) })))
 }
 
-function countLaterReleases(point: Retained, later: readonly Retained[]): number {
-  return new Set([point, ...later].map(({ beforeRelease }) => beforeRelease)).size - 1
+/**
+ * Counts for each point of a release how many releases have made a later one of its volume. Retries do not count against
+ * the first point after a complete release: the first attempt of a bad migration has done the damage.
+ */
+function countLaterReleases<Point extends Retained>(points: readonly Point[]): ReadonlyMap<Point, number> {
+  const counts = new Map<Point, number>()
+  const ofReleases = points.filter(({ kind }) => kind === PointKind.RELEASE)
+  for (const own of Map.groupBy(ofReleases, ({ volume }) => volume.id).values()) {
+    const firstAttempts = own.filter(({ volume }, index) => {
+      return volume.origin === undefined || volume.origin.release !== own[index - 1]?.volume.origin?.release
+    })
+    for (const point of own) {
+      const series = firstAttempts.includes(point) ? firstAttempts : own
+      const releases = new Set(series.slice(series.indexOf(point)).map(({ beforeRelease }) => beforeRelease))
+      counts.set(point, releases.size - 1)
+    }
+  }
+  return counts
 }
 
 /**
@@ -44,6 +60,7 @@ export function listExpired<Point extends Retained>(
   nowMs: number,
   isLive: (point: Point) => boolean,
 ): readonly Point[] {
+  const laterReleases = countLaterReleases(points)
   const hasExpired = (point: Point, later: readonly Point[]): boolean => {
     const { kind, timeMs, volume, isSnapshot } = point
     const isOld = nowMs - timeMs > WEEK_MS
@@ -51,7 +68,7 @@ export function listExpired<Point extends Retained>(
     if (kind === PointKind.REMOVED) return isOld
     if (!isLive(point) && (isOld || volume.origin?.disposable === true)) return true
     if (kind === PointKind.PERIODIC) return later[0] !== undefined && !coversStep(timeMs, later[0].timeMs, nowMs)
-    const releases = countLaterReleases(point, later)
+    const releases = laterReleases.get(point) ?? 0
     return releases >= RELEASES_KEPT[isSnapshot ? 'snapshots' : 'copies'] || (releases > 0 && isOld)
   }
   return withLater(points).flatMap(({ point, later }) => (hasExpired(point, later) ? [point] : []))
@@ -73,9 +90,8 @@ export function rankForDeletion<Point extends Retained>(
 ): Record<'spare' | 'last', readonly Point[]> {
   const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
   const releases = ofKind(PointKind.RELEASE)
-  const newest = new Set(
-    withLater(releases).flatMap(({ point, later }) => (countLaterReleases(point, later) > 0 ? [] : [point])),
-  )
+  const laterReleases = countLaterReleases(points)
+  const newest = new Set(releases.filter((point) => laterReleases.get(point) === 0))
   return {
     spare: [...ofKind(PointKind.PERIODIC), ...releases.filter((point) => !newest.has(point))],
     // A removed volume may be the only copy of its data.

@@ -74,3 +74,27 @@ test('points yield by their kind before their age, and replaced data does not', 
   const points = [point(REPLACED, 0), point(REMOVED, 1), point(RELEASE, 2, 1), point(RELEASE, 3, 2), point(PERIODIC, 4)]
   assert.deepEqual(rankForDeletion(points), { spare: [points[4], points[2]], last: [points[3], points[1]] })
 })
+
+test('the first point after the last complete release outlasts any retries, and few points are kept', () => {
+  const attempts = fc.array(fc.record({ afterMs: fc.nat(9 * DAY), completes: fc.boolean() }), { size: 'medium' })
+  const property = fc.property(attempts, (releases) => {
+    let kept: readonly Retained[] = []
+    let first: Retained | undefined
+    let lastComplete = 1
+    let nowMs = 0
+    for (const [index, { afterMs, completes }] of releases.entries()) {
+      const volume = { id: 'db', origin: { disposable: false, release: lastComplete } }
+      kept = [...kept, { ...point(RELEASE, nowMs, index + 2), volume }]
+      first ??= kept.at(-1)!
+      nowMs += afterMs
+      const expired = listExpired(kept, nowMs, () => true)
+      kept = kept.filter((each) => !expired.includes(each))
+      assert.ok(rankForDeletion(kept).last.includes(first))
+      assert.ok(kept.length <= 6)
+      if (!completes) continue
+      lastComplete = index + 2
+      first = undefined
+    }
+  })
+  fc.assert(property)
+})
