@@ -31,6 +31,14 @@ scenario("docker's client cannot start the database on an empty folder, and the 
   assert.equal((await stack.findContainer('db')).container, container)
 })
 
+scenario('rows in the table of an extension stop the upgrade, while the old server keeps running', async () => {
+  // This is how pgmq creates a queue.
+  await stack.database.query('create extension hstore;')
+  await stack.database.query("create table queue as select 'mail' as job; alter extension hstore add table queue;")
+  assert.match(await stack.refuse(NEXT_VERSION, '--upgrade-database'), /would lose data of the table \w+.public.queue/)
+  await stack.database.query('alter extension hstore drop table queue')
+})
+
 scenario('--upgrade-database brings rows, roles, passwords, databases, extensions and settings along', async () => {
   await stack.database.query(String.raw`
     create role anna login password 'hers'; create database "old books" owner anna;

@@ -36,9 +36,10 @@ async function listTemporary(): Promise<readonly string[]> {
 /** Each matches the release's progress and the temporary containers. The stop is short, so what follows it counts too. */
 const STEPS = {
   checks: /checking the versions/,
+  rehearses: /checking the versions.*pg_dumpall/,
   stops: /stopping the database|the database is down/,
-  'serves the old files': /postgres --single/,
-  dumps: /pg_dumpall/,
+  'serves the old files': /is down.*postgres --single/,
+  dumps: /is down.*pg_dumpall/,
   'tries the new files': /docker-entrypoint.sh postgres/,
   'has exchanged the files': /was upgraded/,
 }

@@ -7,7 +7,7 @@ import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { callManager, type CallingNode } from '../node/call-manager.ts'
 
-interface UpgradeNeeds extends Pick<UpgradeComponents, 'engine' | 'images' | 'disk' | 'makeRoom'> {
+interface UpgradeNeeds extends Pick<UpgradeComponents, 'engine' | 'images' | 'disk' | 'volumes' | 'makeRoom'> {
   readonly node: CallingNode
 }
 

@@ -7,6 +7,8 @@
 export const SHARED_FOLDER = '/essaim-upgrade'
 /** The old server creates this file in the shared folder when it takes connections. */
 export const READY_FILE = 'ready'
+/** If the shared directory has this file, only the schema is transferred. */
+export const REHEARSAL_FILE = 'rehearsal'
 
 const COMMON = String.raw`
 set -eu
@@ -68,6 +70,9 @@ touch $shared/${READY_FILE}
 wait $server
 `
 
+/** `FirstNormalObjectId` in PostgreSQL's source. A dump skips the system's schemas, also if a user has tables there. */
+const FIRST_USER_OID = 16_384
+
 /** One line for each role and database. */
 const DESCRIBE_SERVER = `
 SELECT line FROM (
@@ -76,21 +81,41 @@ SELECT line FROM (
   SELECT format('database %s %s %s', datname, pg_encoding_to_char(encoding), datcollate) FROM pg_database
 ) AS lines (line) ORDER BY line COLLATE "C"`
 
-/** One line for each extension, table and sequence of a database. The tables of an extension change with its version. */
+/** One line for each extension, table and sequence of a database. `DESCRIBE_EXTENSIONS` has the tables of extensions. */
 const DESCRIBE_DATABASE = String.raw`
 SELECT 'extension', extname FROM pg_extension ORDER BY extname;
 SELECT 'large objects', count(*) FROM pg_largeobject_metadata;
 SELECT format('SELECT %L, %s FROM ONLY %I.%I', concat_ws('.', current_database(), nspname, relname),
     CASE relkind WHEN 'S' THEN 'last_value' ELSE 'count(*)' END, nspname, relname)
   FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-  WHERE relkind IN ('r', 'S') AND nspname !~ '^(pg_|information_schema$)'
+  WHERE relkind IN ('r', 'S') AND pg_class.oid >= ${FIRST_USER_OID} AND relpersistence <> 't'
     AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = pg_class.oid AND deptype = 'e')
   ORDER BY nspname, relname \gexec`
+
+/**
+ * Prints `ROWS|USER_ROWS|NAME` for the tables of extensions, which pg_dump skips unless the extension registers them.
+ *
+ * What an extension installs may change with its version. So the transaction that has written a row tells whether it is a
+ * user's. An empty table counts only if it was added later, as a queue of pgmq is.
+ */
+const DESCRIBE_EXTENSIONS = String.raw`
+SELECT format('SELECT count(*), count(*) FILTER (WHERE %L AND xmin::text <> ALL (%L)), %L FROM ONLY %s HAVING count(*) > 0 OR %L',
+    NOT is_dumped, installers, current_database() || '.' || objid::regclass, objid::regclass, member.xmin::text <> ALL (installers))
+  FROM pg_depend AS member
+    JOIN pg_class ON pg_class.oid = objid
+    JOIN pg_extension AS ext ON ext.oid = refobjid,
+    LATERAL (SELECT
+      coalesce(objid = ANY (extconfig), false) AS is_dumped,
+      ext.xmin::text || ARRAY(
+        SELECT DISTINCT xmin::text FROM pg_depend WHERE refobjid = ext.oid AND classid = 'pg_proc'::regclass AND deptype = 'e'
+      ) AS installers) AS facts
+  WHERE classid = 'pg_class'::regclass AND deptype = 'e' AND relkind IN ('r', 'p') AND NOT (is_dumped AND :rehearsal) \gexec`
 
 /** Creates the new files, fills them from the old server, and compares both. Its last lines say why it has failed. */
 export const FILL_NEW = String.raw`${COMMON}
 PGUSER=$(cat $shared/superuser)
 export PGUSER
+if [ -e $shared/${REHEARSAL_FILE} ]; then rehearsal=true scope=--schema-only; else rehearsal=false scope=; fi
 [ "$(query 'SELECT count(*) FROM pg_prepared_xacts')" = 0 ] || fail 'the server has prepared transactions; end them first'
 [ "$(query 'SELECT count(*) FROM pg_subscription')" = 0 ] || fail 'the server has subscriptions to other servers'
 
@@ -113,29 +138,49 @@ skip_preamble() {
   done
   cat
 }
-{ pg_dumpall --port $old --clean 2>$shared/dump.log && touch $shared/dumped; } |
+{ pg_dumpall --port $old --clean $scope 2>$shared/dump.log && touch $shared/dumped; } |
   skip_preamble | sql --port $new --dbname postgres >/dev/null
 [ -e $shared/dumped ] || fail "$(cat $shared/dump.log)"
 
 query 'SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1' >$shared/databases
+# in_databases PORT: runs the SQL from the input in each database.
+in_databases() {
+  { echo 'SET search_path = pg_catalog;'; cat; } >$shared/query.sql
+  while IFS= read -r name; do
+    PGDATABASE=$name sql --port $1 --set rehearsal=$rehearsal --file $shared/query.sql
+  done <$shared/databases
+}
 describe() {
   sql --port $1 --dbname template1 <<'SQL'
 ${DESCRIBE_SERVER}
 SQL
-  while IFS= read -r name; do
-    PGDATABASE=$name sql --port $1 <<'SQL'
-SET search_path = pg_catalog;
+  $rehearsal || in_databases $1 <<'SQL'
 ${DESCRIBE_DATABASE}
 SQL
-  done <$shared/databases
 }
 describe $old >$shared/expected
 describe $new >$shared/found
 missing=$(grep -avxFf $shared/found $shared/expected) || [ $? = 1 ]
 [ -z "$missing" ] || fail "the new server lacks: $(echo "$missing" | head -n 3)"
 
+for port in $old $new; do
+  in_databases $port >$shared/$port.extensions <<'SQL'
+${DESCRIBE_EXTENSIONS}
+SQL
+done
+has_arrived() {
+  while IFS='|' read -r new_rows new_user_rows new_table; do
+    [ "$new_table" = "$table" ] && [ "$new_rows" -ge "$rows" ] && [ "$new_user_rows" -ge "$user_rows" ] && return
+  done <$shared/$new.extensions
+  return 1
+}
+while IFS='|' read -r rows user_rows table; do
+  has_arrived || fail "pg_dump would lose data of the table $table, because it belongs to an extension;" \
+    'update that extension, or export the data and drop the extension until after the upgrade'
+done <$shared/$old.extensions
+
 # A dump has no statistics, and queries are slow without them.
-vacuumdb --port $new --all --analyze-only --quiet
+$rehearsal || vacuumdb --port $new --all --analyze-only --quiet
 kill -INT $server
 wait $server
 `

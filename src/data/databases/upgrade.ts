@@ -1,6 +1,6 @@
 /** Takes the files of PostgreSQL to a new major version, as an operation on their volume. */
 import assert from 'node:assert/strict'
-import { chmod, chown, lstat, mkdir } from 'node:fs/promises'
+import { chmod, chown, lstat, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { DumpReader } from '../../../proto/gen/backup.ts'
 import type { UpgradePlan } from '../../../proto/gen/volumes.ts'
@@ -9,16 +9,17 @@ import { readPostgresVersion, isWithin } from '../../runtime/file-jobs/index.ts'
 import { removeWhere, readTextInRoot } from '../../runtime/tree/index.ts'
 import { claimSpace, copyFolder, usedSpace, type ClusterDisk } from '../../runtime/volume/index.ts'
 import { sleep } from '../../shared/base/clock.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
+import { copyVolumes, toWanted, type CaptureComponents } from '../backup/capture.ts'
 import { describeContainer, untilHealthy, type DumpComponents } from '../backup/dump.ts'
 import type { Workspace } from '../backup/workspace.ts'
 import { createTemporary, listServerVersions, readOutput } from './programs.ts'
 import { formatOtherVersion } from './refusals.ts'
-import { AS_SERVER_USER, FILL_NEW, READY_FILE, SERVE_OLD, SHARED_FOLDER } from './upgrade-scripts.ts'
+import { AS_SERVER_USER, FILL_NEW, READY_FILE, REHEARSAL_FILE, SERVE_OLD, SHARED_FOLDER } from './upgrade-scripts.ts'
 
-export interface UpgradeComponents extends DumpComponents {
+export interface UpgradeComponents extends DumpComponents, Pick<CaptureComponents, 'volumes'> {
   readonly disk: ClusterDisk
   readonly workspace: Workspace
   getPlan(volumeId: string, signal: AbortSignal): Promise<UpgradePlan>
@@ -28,6 +29,8 @@ export interface UpgradeComponents extends DumpComponents {
 
 const POLL_MS = 250
 const STOP_SECONDS = 600
+/** As for the restore point of a new database image. */
+const MAX_PAUSE_MS = 10_000
 const LAST_LINES = 3
 /** The log of the transfer. See `max_wal_size` in the script. */
 const LOG_BYTES = 300 * 2 ** 20
@@ -53,6 +56,13 @@ interface Upgrade {
   readonly bytes: number
 }
 
+interface Scratch extends AsyncDisposable {
+  /** The directory for a copy of the old files. */
+  readonly copy: string
+  /** Both servers mount it at `SHARED_FOLDER`. */
+  readonly shared: string
+}
+
 const refuse = (why: string): Error => failedPrecondition('upgrade-failed', why)
 
 export function createUpgradeOperator(components: UpgradeComponents): VolumeOperator {
@@ -64,16 +74,23 @@ export function createUpgradeOperator(components: UpgradeComponents): VolumeOper
         await components.skip(job.volume.id, job.signal)
         return
       }
-      await using scratch = await components.workspace.createFolder()
-      using _space = await claimRoom(components, job, upgrade, scratch.path)
+      await using scratch = await createScratch(components)
+      using space = await claimRoom(components, job, upgrade, scratch.copy)
+      await rehearse(components, { ...job, signal: space.signal }, upgrade, scratch)
     },
     async finish(job) {
       const upgrade = await examine(components, job)
       if (upgrade === undefined) throw refuse('its files or its image have changed meanwhile')
-      await using scratch = await components.workspace.createFolder()
-      using space = await claimRoom(components, job, upgrade, scratch.path)
+      await using scratch = await createScratch(components)
+      using space = await claimRoom(components, job, upgrade, scratch.copy)
       const limited = { ...job, signal: space.signal }
-      await transfer(components, limited, upgrade, scratch.path)
+      await copyFolder(upgrade.source, scratch.copy, {
+        live: false,
+        since: undefined,
+        clock: components.clock,
+        signal: space.signal,
+      })
+      await transfer(components, limited, upgrade, scratch)
       await tryNewServer(components, limited, upgrade.to)
     },
   }
@@ -159,17 +176,39 @@ async function claimRoom(components: UpgradeComponents, job: VolumeJob, { bytes 
   return Object.assign(claims.move(), { signal: AbortSignal.any([job.signal, ofBoth.signal, ofNew.signal]) })
 }
 
-/** The old server runs on a copy. So whatever happens here, the volume is as its last task has left it. */
-async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, scratch: string) {
-  const { clock, engine } = components
-  const { staged, signal } = job
-  const copy = join(scratch, 'old')
-  const shared = join(scratch, 'shared')
+async function createScratch({ workspace }: UpgradeComponents): Promise<Scratch> {
+  await using cleanup = new AsyncDisposableStack()
+  const { path } = cleanup.use(await workspace.createFolder())
+  const copy = join(path, 'old')
+  const shared = join(path, 'shared')
   await mkdir(copy)
   await mkdir(shared)
   await chmod(shared, 0o777)
-  await copyFolder(upgrade.source, copy, { live: false, since: undefined, clock, signal })
-  await prepareStaged(components, job, upgrade)
+  return Object.assign(cleanup.move(), { copy, shared })
+}
+
+/** Upgrades only the schema, while the server runs. That finds most obstacles without downtime. */
+async function rehearse(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, scratch: Scratch) {
+  const { volume, signal } = job
+  const targets = new Map([[volume.name, scratch.copy]])
+  try {
+    await copyVolumes(components, [toWanted(volume)], targets, { maxPauseMs: MAX_PAUSE_MS, signal })
+  } catch (error) {
+    // The server is too busy, or is restarting. The real upgrade makes the same checks.
+    if (hasCode(error, 'pause-too-long') || hasCode(error, 'volume-changed')) return
+    throw error
+  }
+  await writeFile(join(scratch.shared, REHEARSAL_FILE), '')
+  await transfer(components, job, upgrade, scratch)
+  // The real upgrade needs this space.
+  await removeWhere(job.staged.path, () => true)
+}
+
+/** The old server runs on a copy. So whatever happens here, the volume is as its last task has left it. */
+async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, { copy, shared }: Scratch) {
+  const { engine } = components
+  const { staged, signal } = job
+  await prepareStaged(components, job, { ...upgrade, source: copy })
   await using old = await createTemporary(engine, toScriptContainer(upgrade.from, SERVE_OLD, { volume: copy, shared }))
   await engine.startContainer(old.id)
   await untilReady(components, old.id, () => lstat(join(shared, READY_FILE)).then(Boolean, () => false), signal)

@@ -111,7 +111,7 @@ const findUpgraded = (view: ReadView, { upgradeId }: ReleaseStep): Volume | unde
   upgradeId === undefined ? undefined : volumesOfOperation(view, upgradeId)[0]
 
 const PROGRESS = {
-  [OperationPhase.PREPARING]: 'checking the versions and the free space',
+  [OperationPhase.PREPARING]: 'checking the versions, the free space and the schema',
   [OperationPhase.STOPPING]: 'stopping the database for its upgrade',
   [OperationPhase.FINISHING]: 'the database is down while its data goes to the new version',
 }
