@@ -984,7 +984,7 @@ export interface ReleasePoint {
   readonly volumeName: string;
   /** The database that gets another image; "" for a point before the migrations. */
   readonly database: string;
-  /** The release fails without it. */
+  /** A label demands it, so it has higher limits. */
   readonly required: boolean;
   /** What the release has ordered last. */
   readonly goal?: PointGoal | undefined;

@@ -23,7 +23,7 @@ const readCustomers = (): Promise<string> => queryShop(w1, 'select * from custom
 const readCodeAndUploads = (): Promise<string> => inTask(m1, 'shop_web', 'echo $(cat /code) $(ls /uploads)')
 
 function deploy(version: ShopVersion): Promise<string> {
-  for (const [path, text] of Object.entries(shopFiles({ ...version, databaseRole: 'worker' }))) users.write(path, text)
+  for (const [path, text] of Object.entries(shopFiles({ databaseRole: 'worker', ...version }))) users.write(path, text)
   return run('essaim stack deploy shop')
 }
 
@@ -76,4 +76,10 @@ test('a database returns to its old image and its files after the new image has 
 
   await run(ROLL_BACK)
   assert.equal(await readCustomers(), 'Ada\nGrace')
+})
+
+test('the point follows a database that the same release moves to another node', async () => {
+  await deploy({ code: 'three', sql: 'delete from customers', databaseRole: 'manager' })
+  assert.equal(await queryShop(m1, 'select count(*) from customers'), '0')
+  assert.match(await run('essaim volume history shop_db'), /restore point before release 7 .* m1/)
 })

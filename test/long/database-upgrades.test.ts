@@ -1,6 +1,9 @@
 /** Upgrades of a real PostgreSQL that fail, that are undone, and that come from git. A client writes rows throughout. */
 import assert from 'node:assert/strict'
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, before } from 'node:test'
+import { eventually } from '../kit/cluster.ts'
 import { GitScene } from '../kit/git.ts'
 import {
   DATA,
@@ -34,10 +37,10 @@ scenario('an upgrade that cannot succeed leaves the old version with all its row
   assert.match(await stack.refuse(NEXT_VERSION), /do not confirm this, but add --upgrade-database/)
   // Version 17 no longer has this extension.
   await stack.database.query('create extension adminpack')
-  assert.match(await stack.fail(NEXT_VERSION, UPGRADE), /extension "adminpack" is not available/)
+  assert.match(await stack.refuse(NEXT_VERSION, UPGRADE), /extension "adminpack" is not available/)
   // A dump leaves such a database out.
   await stack.database.query('drop extension adminpack; create database closed allow_connections false')
-  assert.match(await stack.fail(NEXT_VERSION, UPGRADE), /the new server lacks: database closed/)
+  assert.match(await stack.refuse(NEXT_VERSION, UPGRADE), /the new server lacks: database closed/)
   assert.match(await stack.change({ image: 'postgres:15.99' }, UPGRADE), /needed no upgrade/)
   assert.equal(await stack.check(), '15')
 })
@@ -111,4 +114,19 @@ scenario('a failed image goes back if it has left the files unchanged, and stays
   assert.equal(await stack.check(), '15')
   const command = ['sh', '-c', 'gosu postgres postgres --single shop </dev/null; exit 1']
   assert.match(await stack.fail({ image: 'postgres:15.99', command }), /the database broken_db stays on postgres:15.99/)
+})
+
+scenario('a database keeps its image if its restore point fails after the old server has stopped', async () => {
+  await using stack = await start('held', { pgdata: DATA })
+  // The old server now needs its whole grace period to stop.
+  const pid = await stack.database.query("select pid from pg_stat_activity where backend_type = 'checkpointer'")
+  await scene.host.docker('exec', (await stack.findContainer('db')).container, 'sh', '-c', `kill -STOP ${pid}`)
+  const failing = stack.fail({ image: 'postgres:17', labels: ['essaim.database.upgrades-itself=true'] })
+  await eventually('the new image', () => scene.run('docker service ls --filter name=held_db | grep postgres:17'))
+  const points = join(scene.host.dataRoot, 'volumes/@points')
+  for (const name of readdirSync(points)) rmSync(join(points, name, '_data'), { recursive: true })
+  const output = await failing
+  assert.match(output, /held_data did not get its restore point/)
+  assert.doesNotMatch(output, /stays on|incompatible/)
+  assert.equal(await stack.check(), '15')
 })

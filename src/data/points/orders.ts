@@ -61,7 +61,10 @@ export class PointOrders {
     const groups = groupByOrder(ordered)
     const ended = [...this.#runs].filter(([id]) => !groups.has(id))
     for (const [id] of ended) this.#runs.delete(id)
-    for (const [id, volumes] of groups) this.#provideRun(id).follow(volumes)
+    // After a move, the order may come before the node has installed the data.
+    const hasArrived = ({ name, secretHash }: Volume): boolean =>
+      this.#components.disk.find(name)?.dataId === secretHash
+    for (const [id, volumes] of groups) if (volumes.every(hasArrived)) this.#provideRun(id).follow(volumes)
     const news = ordered.flatMap((volume) => {
       const { id: pointId, goal, result: stored } = volume.pointOrder
       const result = this.#runs.get(pointId)?.resultOf(volume)

@@ -18,6 +18,7 @@ export {
   endPointOrder,
   findPointObstacle,
   followPoint,
+  holdsStart,
   orderPoint,
   type PointObstacle,
   type PointProgress,

@@ -9,6 +9,7 @@ import { keepsCauses } from '../causes.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
 import { toRestoredOrigin } from './origin.ts'
+import { carryOrder } from './points.ts'
 
 /** Failures are kept for this many nodes. The oldest is dropped. */
 const FAILURES_KEPT = 16
@@ -92,6 +93,7 @@ export function commitOperation(view: WriteView, operationId: string): void {
       former: old.secretHash === '' ? volume.former : [...volume.former, old].slice(-FORMER_KEPT),
       ...(volume.origin &&
         isRestore(volume.operation) && { origin: toRestoredOrigin(volume.origin, volume.operation) }),
+      pointOrder: carryOrder(volume),
       operation: undefined,
       failures: [],
       generation: 0,

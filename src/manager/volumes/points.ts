@@ -11,6 +11,7 @@ import {
   type Node,
   type PointOrder,
   type RestorePoint,
+  type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
 import type { PointReport } from '../../../proto/gen/volumes.ts'
 import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
@@ -46,6 +47,8 @@ export type PointProgress =
 
 const unavailable = (reason: string): PointObstacle => ({ cause: PointFailure.UNAVAILABLE, reason })
 
+const isMove = (operation: VolumeOperation | undefined): boolean => operation?.kind?.$case === 'move'
+
 /** Returns why the volume would get no point now. Only its node knows whether there is enough space. */
 export function findPointObstacle(
   view: ReadView,
@@ -58,7 +61,8 @@ export function findPointObstacle(
   if (Math.min(view.cluster()?.featureLevel ?? 0, node.description?.featureLevel ?? 0) < RESTORE_POINTS_LEVEL)
     return unavailable('the upgrade of Essaim is not finished')
   if (volume.secretHash === '' || volume.missing) return unavailable('it has no data')
-  if (volume.operation !== undefined || volume.removing) return unavailable('it is being moved, replaced or removed')
+  const isReplaced = volume.operation !== undefined && !isMove(volume.operation)
+  if (isReplaced || volume.removing) return unavailable('it is being replaced or removed')
   if (volume.driver?.name === REPLICATED || volume.sizeBytes <= maxBytes) return undefined
   const reason = `it is larger than ${formatSize(maxBytes)}; with the driver "${REPLICATED}", a restore point needs no copy`
   return { cause: PointFailure.TOO_LARGE, reason }
@@ -100,12 +104,27 @@ export function followPoint(view: ReadView, volumeId: string, id: string): Point
   const result = order.result ?? PointResult.create()
   if (result.state === PointState.FAILED) return { state: 'failed', cause: result.cause, reason: result.reason }
   if (result.state === PointState.TAKEN) return { state: 'taken', point: toPoint(volume, order, result) }
-  if (order.dataId !== volume.secretHash) return { state: 'failed', ...unavailable('it was moved or replaced') }
+  if (order.dataId !== volume.secretHash) return { state: 'failed', ...unavailable('its data was replaced') }
   if (result.state === PointState.UNCHANGED) return { state: 'unchanged' }
   if (result.state === PointState.CHANGED) return { state: 'changed' }
   const obstacle = findPointObstacle(view, volume, Infinity)
   if (obstacle) return { state: 'failed', ...obstacle }
   return { state: result.state === PointState.READY ? 'ready' : 'working' }
+}
+
+/** Returns true while the order `id` keeps the tasks with its image from starting. */
+export function holdsStart(view: ReadView, volumeId: string, id: string): boolean {
+  const { pointOrder: order, secretHash } = view.get('volume', volumeId) ?? {}
+  if (order?.id !== id || order.dataId !== secretHash) return false
+  return order.goal === PointGoal.TAKE_AT_START && order.required && order.result?.state !== PointState.TAKEN
+}
+
+/** Returns the order that a volume has after its operation. An open one follows a move, which its own release may cause. */
+export function carryOrder({ pointOrder: order, operation }: Volume): PointOrder | undefined {
+  if (order === undefined || operation === undefined || !isMove(operation)) return order
+  if (order.goal === PointGoal.COMPARE || order.result?.state === PointState.TAKEN) return order
+  const result = order.result?.state === PointState.FAILED ? order.result : PointResult.create()
+  return { ...order, nodeId: operation.nodeId, dataId: operation.secretHash, result }
 }
 
 function toPoint(volume: Volume, order: PointOrder, { timeMs, sizeBytes }: PointResult): RestorePoint {
@@ -142,6 +161,8 @@ export function writePointResult(view: WriteView, node: Node, { volumeId, pointI
   if (volume?.nodeId !== node.id || order?.id !== pointId || order.goal !== goal || result === undefined) return
   const state = order.result?.state ?? PointState.WORKING
   if (state > PointState.READY || result.state <= state || result.state > PointState.FAILED) return
+  // The move has locked the volume. Its next owner makes the point.
+  if (result.state === PointState.FAILED && isMove(volume.operation)) return
   if (Number.isNaN(new Date(result.timeMs).getTime())) return
   const reason = toSafeText(result.reason.slice(0, MAX_REASON_LENGTH))
   view.update('volume', { ...volume, pointOrder: { ...order, result: { ...result, reason } } })

@@ -137,7 +137,7 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'restore-failed':
       return `no volume was changed, because the data could not be restored${cause.quote ? `: ${cause.quote}` : ''}`
     case 'no-restore-point':
-      return `volume ${cause.volume} did not get its required restore point${cause.quote ? `: ${cause.quote}` : ''}`
+      return `volume ${cause.volume} did not get its restore point${cause.quote ? `: ${cause.quote}` : ''}; ${NO_POINT_ADVICE}`
     case 'cluster-restored':
       return 'the cluster was restored from a backup that was made during the release'
     case 'internal-error':
@@ -160,6 +160,8 @@ export function formatReleaseCause(cause: ReleaseCause): string {
   }
 }
 
+const NO_POINT_ADVICE =
+  'to deploy without one, set essaim.restore-points=off under deploy.labels of the service that uses it'
 const SLOW_START_ADVICE = 'if the program only starts slowly, give it a healthcheck'
 
 const formatUser = (user: string): string => (user === '' ? '' : ` by ${user}`)

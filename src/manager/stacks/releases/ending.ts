@@ -19,7 +19,7 @@ import { isMissing } from './interference.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
-import { advisePeriodicPoints } from './point-steps.ts'
+import { advisePeriodicPoints, isHeldByPoint } from './point-steps.ts'
 import {
   hasEnded,
   isChange,
@@ -139,7 +139,7 @@ function listDatabasesThatStay(run: Run, changed: readonly ReleaseStep[]): reado
     // Its files have the new version already.
     if (step.upgradeId !== undefined) return [name]
     const old = entries.find(({ before, wasDatabase }) => isOtherServer(spec, before, wasDatabase))
-    if (old === undefined || !mayHaveStarted(run, step)) return []
+    if (old === undefined || !mayHaveStarted(run, step) || isHeldByPoint(run, name)) return []
     // `undo` decides, when the files are compared.
     if (listProofs(run, name).length > 0) return []
     noteStayingDatabase(run, name)

@@ -45,7 +45,7 @@ export function planPoints(draft: Draft, changes: Changes): readonly ReleasePoin
     for (const volume of listWrittenVolumes(view, risk.entry).filter((each) => !points.has(each.id))) {
       const writers = changes.services.filter(({ spec }) => writesTo(spec, volume))
       const point = planPoint(draft, risk, volume, {
-        policy: findPolicy(risk, writers),
+        policy: findPolicy(draft, risk, writers),
         isFull: points.size >= MAX_POINTS,
       })
       if (point !== undefined) points.set(volume.id, { ...point, id })
@@ -68,9 +68,9 @@ function listRisks({ writer: { view } }: Draft, { services, steps }: Changes): r
   ]
 }
 
-function findPolicy({ causes }: Risk, writers: readonly ReleaseService[]): PointPolicy {
+function findPolicy({ isRollback }: Draft, { causes }: Risk, writers: readonly ReleaseService[]): PointPolicy {
   const labelOf = ({ spec }: ReleaseService) => spec?.annotations?.labels[POINTS_LABEL]
-  if ([...causes, ...writers].map(labelOf).includes('required')) return 'required'
+  if ([...causes, ...writers].map(labelOf).includes('required')) return isRollback ? 'auto' : 'required'
   const isOff = (entry: ReleaseService): boolean => labelOf(entry) === 'off'
   return writers.some(isOff) || causes.every(isOff) ? 'off' : 'auto'
 }
@@ -120,7 +120,7 @@ export function formatObstacle({ cause, reason }: PointObstacle): string {
 }
 
 function reportUnmanaged(draft: Draft, risk: Risk): void {
-  const policy = findPolicy(risk, [risk.entry])
+  const policy = findPolicy(draft, risk, [risk.entry])
   if (policy === 'off') return
   for (const { type, source } of listUnmanagedData(risk.entry.spec)) {
     const subject = `${type === MountType.BIND ? 'host folder' : 'volume'} ${source}`

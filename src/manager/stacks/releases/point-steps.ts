@@ -5,6 +5,7 @@
 import {
   PointGoal,
   PointKind,
+  ReleaseOrigin,
   ReleasePoint,
   RestorePoint,
   StepKind,
@@ -13,7 +14,7 @@ import {
   type Volume,
 } from '../../../../proto/gen/objects.ts'
 import { REPLICATED } from '../../../shared/replication/index.ts'
-import { followPoint, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
+import { followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
 import { imageOf } from './databases.ts'
 import { formatObstacle } from './plan-points.ts'
 import { hasEnded } from './records.ts'
@@ -26,7 +27,21 @@ const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 
 
 export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
 
-const isMissed = ({ required, failure }: ReleasePoint): boolean => required && failure !== ''
+/** A release keeps the promises of its plan. But a rollback of code may be urgent, and must also work on a full disk. */
+const needsPoints = ({ release }: Run): boolean => release.origin !== ReleaseOrigin.ROLLBACK
+
+/** Returns a failed point that stops the release. The plan has warned of those that were never ordered. */
+function findMissed(run: Run): ReleasePoint | undefined {
+  if (!needsPoints(run)) return undefined
+  return run.release.points.find(({ goal, failure }) => goal !== undefined && failure !== '')
+}
+
+/** Returns true if a failed point has kept the new image of this database from starting. */
+export function isHeldByPoint({ view, release }: Run, name: string): boolean {
+  return release.points
+    .filter(({ database, failure }) => database === name && failure !== '')
+    .some(({ volumeId, id }) => holdsStart(view, volumeId, id))
+}
 
 /** Stores the answers of the nodes. A point can also be taken while the release goes back. */
 export function collectPoints(run: Run): void {
@@ -36,14 +51,14 @@ export function collectPoints(run: Run): void {
     if (progress.state !== 'failed') continue
     const failure = (planned.required ? progress.reason : formatObstacle(progress)) || 'its node has failed'
     change(run, planned, { failure })
-    if (!planned.required) run.note(`volume ${planned.volumeName} got no restore point, because ${failure}`)
+    if (!needsPoints(run)) run.note(`volume ${planned.volumeName} got no restore point, because ${failure}`)
   }
 }
 
 export function advancePoints(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
   const { points } = run.release
-  const missed = points.find(isMissed)
+  const missed = findMissed(run)
   if (missed !== undefined) {
     startStep(run)
     return failed({ code: 'no-restore-point', volume: missed.volumeName, quote: missed.failure })
@@ -67,7 +82,7 @@ export function advancePoints(run: Run, step: ReleaseStep): StepResult {
 /** Orders the points that a step needs before it writes its service. Returns undefined when it may write. */
 export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined {
   const { points } = run.release
-  if (points.some(isMissed)) return CONTINUE
+  if (findMissed(run) !== undefined) return CONTINUE
   const open = points.filter(isOpen)
   if (run.isMigration(step)) return open.length > 0 ? takeTogether(run, open) : undefined
 
@@ -101,7 +116,14 @@ function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): Step
     const { id, volumeId, database, required } = planned
     const image = goal === PointGoal.TAKE_AT_START ? imageOf(run.entryOf(database).spec) : ''
     const limits = required ? REQUIRED_LIMITS : {}
-    orderPoint(run.view, [{ id: volumeId }], { id, goal, release: run.release.id, image, required, ...limits })
+    orderPoint(run.view, [{ id: volumeId }], {
+      id,
+      goal,
+      release: run.release.id,
+      image,
+      required: needsPoints(run),
+      ...limits,
+    })
     change(run, planned, { goal })
   }
   if (goal !== PointGoal.PREPARE) startStep(run)

@@ -20,6 +20,7 @@ import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
+type Refusal = () => PointResult | undefined
 
 const WITH_DATA = ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { data: true } } })
 const NO_SPACE = PointResult.create({ state: PointState.FAILED, reason: 'its disk is full' })
@@ -38,7 +39,7 @@ const volumeOf = (scene: ReleaseScene, name: string): Volume =>
   scene.view.byName('volume', name)[0] ?? assert.fail(name)
 
 /** Deploys version 1. @param refusal what the nodes answer to each order of a point */
-async function startShop(changes: Changes = {}, refusal?: PointResult, seed = 1): Promise<ReleaseScene> {
+async function startShop(changes: Changes = {}, refusal?: Refusal, seed = 1): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start(seed, volumeWorkers())
   answerOrders(scene, refusal)
   assert.equal((await scene.deploy(version(1, changes))).State, 'complete')
@@ -46,13 +47,14 @@ async function startShop(changes: Changes = {}, refusal?: PointResult, seed = 1)
 }
 
 /** The simulated disks keep no points, so this answers for the nodes. */
-function answerOrders(scene: ReleaseScene, refusal: PointResult | undefined): void {
+function answerOrders(scene: ReleaseScene, refusal: Refusal | undefined): void {
   scene.cluster.clock.after(1_000, () => answerOrders(scene, refusal))
   const answering = scene.cluster.leader()?.manager?.store.update((view) => {
     for (const { id, nodeId, pointOrder: order } of view.list('volume')) {
       if (order === undefined) continue
       const result =
-        refusal ?? PointResult.create({ state: order.goal === PointGoal.TAKE ? PointState.TAKEN : PointState.READY })
+        refusal?.() ??
+        PointResult.create({ state: order.goal === PointGoal.TAKE ? PointState.TAKEN : PointState.READY })
       writePointResult(view, view.get('node', nodeId)!, { volumeId: id, pointId: order.id, goal: order.goal, result })
     }
   })
@@ -84,18 +86,23 @@ test('the plan names the volumes that get a restore point, and says why the othe
   assert.match(await describe(version(2, labelled('required'))), /^shop_db before/)
 })
 
-test('a release goes on without a point and says so, and its data then cannot go back', async () => {
-  const scene = await startShop({}, NO_SPACE)
-  const { State, Notes } = await scene.deploy(version(2))
-  assert.equal(State, 'complete')
-  assert.match(Notes.join(), /shop_db got no restore point, because its disk is full/)
-  await assert.rejects(scene.begin(WITH_DATA), { code: 'no-data-rollback', message: /its disk is full/ })
+test('no migration runs without its promised point, until a label turns the points off', async () => {
+  const scene = await startShop({}, () => NO_SPACE)
+  assert.match((await scene.deploy(version(2))).Error ?? '', /its disk is full; to deploy without .*points=off/)
+  assert.deepEqual(startsOf(scene, 'app:2'), [])
+  const off = { labels: { 'essaim.restore-points': 'off' } }
+  assert.equal((await scene.deploy(version(2, { db: off, migrate: off }))).State, 'complete')
 })
 
-test('no migration runs without a point that a label requires', async () => {
-  const scene = await startShop(labelled('required'), NO_SPACE)
-  assert.match((await scene.deploy(version(2, labelled('required')))).Error ?? '', /its required restore point/)
-  assert.deepEqual(startsOf(scene, 'app:2'), [])
+test('a failed point does not stop a rollback of code, even if a label requires it', async () => {
+  let isFull = false
+  const scene = await startShop(labelled('required'), () => (isFull ? NO_SPACE : undefined))
+  await scene.deploy(version(1, { db: { ...labelled('required')['db'], image: 'postgres:16.9' } }))
+  isFull = true
+  const target = { $case: 'rollback', value: { number: 1, olderDatabases: true } } as const
+  const { State, Notes } = await scene.deploy(ReleaseRequest.create({ stack: 'shop', target }))
+  assert.equal(State, 'complete')
+  assert.match(Notes.join(), /shop_db got no restore point, because its disk is full/)
 })
 
 test('a plain rollback names the migrations that stay, and the data can still follow', async () => {
