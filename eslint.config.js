@@ -1,6 +1,7 @@
 // Checks the direction of imports, the purity of decision code, and safe access to files of containers.
 import { globSync } from 'node:fs'
 import tseslint from 'typescript-eslint'
+import { noDiscardedErrors, noExistsSync } from './scripts/error-rules.js'
 import { importDirection } from './scripts/import-rules.js'
 import { noTextDecisions } from './scripts/text-rules.js'
 
@@ -146,6 +147,13 @@ const NO_TEXT_DECISIONS = {
   rules: { 'essaim/no-text-decisions': 'error' },
 }
 
+/** The `essaim` command keeps no state, and has no log. */
+const NO_UNKNOWN_ERRORS = {
+  files: ['src/**/*.ts'],
+  ignores: ['src/cli/**'],
+  rules: { 'essaim/no-discarded-errors': 'error', 'essaim/no-exists-sync': 'error' },
+}
+
 const IMPORTS = {
   files: ['src/**/*.ts'],
   rules: {
@@ -167,6 +175,8 @@ export default tseslint.config(
           'import-direction': importDirection,
           'one-assignment': oneAssignment,
           'no-text-decisions': noTextDecisions,
+          'no-discarded-errors': noDiscardedErrors,
+          'no-exists-sync': noExistsSync,
         },
       },
     },
@@ -199,6 +209,7 @@ export default tseslint.config(
   HOSTILE_TREES,
   PAGE,
   NO_TEXT_DECISIONS,
+  NO_UNKNOWN_ERRORS,
   {
     files: PURE,
     rules: {

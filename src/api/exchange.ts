@@ -204,6 +204,7 @@ export class Exchange implements RouteContext {
 
   #reviewStream(status: number, contentType: string): void {
     const { socket, response } = this.#input
+    // eslint-disable-next-line essaim/no-discarded-errors -- every failed review closes the connection
     this.review?.({ status, contentType, body: '' }).catch(() => (socket ?? response).destroy())
   }
 

@@ -10,7 +10,7 @@ import type { Duplex, Readable, Writable } from 'node:stream'
 import type { IncomingHttpHeaders } from 'node:http'
 import type { StoredUser } from '../../proto/gen/objects.ts'
 import type { UserRole } from '../shared/api-types/users.ts'
-import { invalidArgument } from '../shared/base/errors.ts'
+import { invalidArgument, unlessMalformed } from '../shared/base/errors.ts'
 import type { Method } from '../shared/api-types/route-names.ts'
 
 export type { Method }
@@ -156,12 +156,8 @@ function parseFilters(text: string): ReadonlyMap<string, readonly string[]> {
   const malformed = (): never => {
     throw invalidArgument('bad-filter', `invalid filter: ${text} is not a JSON object of lists`)
   }
-  let parsed: unknown
-  try {
-    parsed = JSON.parse(text)
-  } catch {
-    malformed()
-  }
+  const parsed = unlessMalformed((): unknown => JSON.parse(text))
+  if (parsed === undefined) malformed()
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) return malformed()
   return new Map(
     Object.entries(parsed).map(([key, values]: [string, unknown]) => {

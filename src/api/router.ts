@@ -1,4 +1,5 @@
 /** Finds the route for a method and a path. */
+import { unlessMalformed } from '../shared/base/errors.ts'
 import type { ApiVersion, ApiRoute } from './route.ts'
 
 /** The oldest and newest supported API versions, as minor numbers of 1.x. */
@@ -65,12 +66,10 @@ function compile(route: ApiRoute): CompiledRoute {
 }
 
 function decodeParams(names: readonly string[], found: RegExpExecArray): Record<string, string> | undefined {
-  try {
-    return Object.fromEntries(names.map((name, index) => [name, decodeURIComponent(found[index + 1] ?? '')]))
-  } catch {
-    // No object has a malformed escape in its name.
-    return undefined
-  }
+  // No object has a malformed escape in its name.
+  return unlessMalformed(() =>
+    Object.fromEntries(names.map((name, index) => [name, decodeURIComponent(found[index + 1] ?? '')])),
+  )
 }
 
 export type VersionedPath =

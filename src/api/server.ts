@@ -151,7 +151,8 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         const response = new ServerResponse(request)
         try {
           response.assignSocket(socket)
-        } catch {
+        } catch (error) {
+          if (systemErrorCode(error) !== 'ERR_HTTP_SOCKET_ASSIGNED') throw error
           // The client has not waited for the response to its previous request, which still owns the connection.
           socket.destroy()
           return

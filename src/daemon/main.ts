@@ -1,10 +1,11 @@
 /** The `essaimd` program. */
-import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { logBestEffortTo } from '../shared/base/best-effort.ts'
+import { writeSync, rmSync, writeFileSync } from 'node:fs'
+import { bestEffortSync, logBestEffortTo } from '../shared/base/best-effort.ts'
 import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
 import { systemClock } from '../shared/base/clock.ts'
 import { libc } from '../shared/base/libc.ts'
 import { createLogger, type Logger } from '../shared/base/logger.ts'
+import { readKernelFile, readTextIfPresent } from '../shared/base/read-state.ts'
 import { readCommandLine } from './config/command-line.ts'
 import type { Configuration } from './config/configuration.ts'
 import { createEssaimd } from './essaimd.ts'
@@ -40,7 +41,7 @@ async function main(): Promise<void> {
   applyProxies(configuration.proxies, logger)
   const pidFile = claimPidFile(configuration.pidFile)
   // Remove the pid file at every exit. It stays after SIGKILL, and the next start recognises it as stale.
-  process.on('exit', () => pidFile.release())
+  process.on('exit', () => bestEffortSync('remove the pid file', () => pidFile.release()))
   const daemon = createEssaimd({ configuration, logger })
   let stopping = false
   const stop = async (signal: string): Promise<void> => {
@@ -129,12 +130,6 @@ function claimPidFile(path: string): { release(): void } {
 
 /** Returns the pid in the file if an essaimd has it. The kernel may have given the pid to another program since. */
 function readHolder(path: string): number | undefined {
-  try {
-    const pid = Number(readFileSync(path, 'utf8').trim())
-    const commandLine = readFileSync(`/proc/${String(pid)}/cmdline`, 'utf8')
-    return commandLine.includes('essaimd') ? pid : undefined
-  } catch {
-    // There is no file, no number in it, or no such process.
-    return undefined
-  }
+  const pid = Number(readTextIfPresent(path))
+  return readKernelFile(`/proc/${pid}/cmdline`)?.includes('essaimd') === true ? pid : undefined
 }

@@ -15,7 +15,7 @@ import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import pLimit from 'p-limit'
 import { checkedJson, parseCheckedJson } from '../shared/base/checked-file.ts'
-import { ignoreErrno, messageOf, systemErrorCode } from '../shared/base/errors.ts'
+import { ignoreErrno, messageOf, systemErrorCode, unlessMalformed } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../shared/api-types/containers.ts'
 import type { OciDescriptor } from '../shared/api-types/images.ts'
@@ -324,11 +324,7 @@ const NEWLINE = 0x0a
 const formatLine = (record: ContainerRecord): Buffer => Buffer.from(`${checkedJson(record)}\n`)
 
 function parsed(line: Buffer): ContainerRecord | undefined {
-  try {
-    return parseCheckedJson(line.toString()) as ContainerRecord
-  } catch {
-    return undefined
-  }
+  return unlessMalformed(() => parseCheckedJson(line.toString()) as ContainerRecord)
 }
 
 /** Returns undefined if the container no longer exists. */

@@ -1,7 +1,7 @@
 /** The access logs of a node: one file of JSON lines for each service or container that asks for one. */
 import { appendFile, mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ignoreErrno, messageOf } from '../shared/base/errors.ts'
+import { ignoreErrno, messageOf, unlessMalformed } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { AccessLogEntry } from '../shared/api-types/http.ts'
@@ -74,11 +74,7 @@ export class AccessLog {
 }
 
 function parseEntry(line: string): readonly AccessLogEntry[] {
-  try {
-    return [JSON.parse(line) as AccessLogEntry]
-  } catch {
-    return []
-  }
+  return unlessMalformed(() => [JSON.parse(line) as AccessLogEntry]) ?? []
 }
 
 function unlessMissing<T>(reading: Promise<T>): Promise<T | undefined> {

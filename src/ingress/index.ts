@@ -8,7 +8,7 @@
  * first assignment, because private keys are never stored on a node's disk.
  */
 import { once } from 'node:events'
-import { existsSync, rmSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { join } from 'node:path'
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
@@ -16,6 +16,7 @@ import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
+import { pathExists } from '../shared/base/read-state.ts'
 import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { NodeHttpReport, TraceStep } from '../shared/api-types/http.ts'
@@ -356,7 +357,7 @@ export class HttpProxy implements AssignedProxy {
 
 /** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's folder. */
 async function listen(server: Server, path: string): Promise<void> {
-  if (server.listening && existsSync(path)) return
+  if (server.listening && pathExists(path)) return
   server.close().closeAllConnections()
   rmSync(path, { force: true })
   await once(server.listen({ path, writableAll: true }), 'listening')

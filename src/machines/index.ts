@@ -50,6 +50,7 @@ async function tell(
 ): Promise<MachineReport> {
   const bootId = members.find((member) => member.nodeId === nodeId)?.bootId ?? ''
   const request = { id, order, timeoutMs, bootId, upgrade: order === 'prepare' ? upgrade : undefined }
+  // eslint-disable-next-line essaim/no-discarded-errors -- `silent` means unknown, and the order is repeated
   return peers.call(nodeId, 'machine.order', request, { signal }).then(
     (report) => MachineReport.fromPartial({ ...report, nodeId, id, error: toPlainText(report.error) }),
     () => MachineReport.fromPartial({ nodeId, id, state: 'silent' }),
@@ -65,6 +66,7 @@ export async function tryPort(host: string, port: number, protocol: string): Pro
     return true
   }
   const socket = connect({ host, port }).on('error', () => undefined)
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error fails the probe
   return once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
     .then(
       () => true,

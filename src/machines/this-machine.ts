@@ -1,15 +1,17 @@
 /** Carries out the leader's orders on this machine. Each one may be repeated, and may arrive late. */
 import { createHash } from 'node:crypto'
-import { createReadStream, createWriteStream, existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { createReadStream, createWriteStream, mkdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { bestEffort } from '../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../shared/base/clock.ts'
 import { syncFolder, writeDurably } from '../shared/base/durable-file.ts'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode, hasCode } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import { runProgram } from '../shared/base/program.ts'
+import { listIfPresent, pathExists, readTextIfPresent } from '../shared/base/read-state.ts'
 import { toPlainText } from '../shared/base/safe-text.ts'
 import type { MachineOrder, OwnReport } from '../shared/peer/calls/machines.ts'
 import type { Peers } from '../shared/peer/index.ts'
@@ -105,7 +107,8 @@ export class ThisMachine {
     const next = TRANSITIONS[order]?.[state]
     if (order === 'prepare' && state === 'none') this.#startPreparing(request)
     if (state === 'waiting' && this.#probing?.id !== id) this.#startProbing(id)
-    if (order === 'clean') void this.#files.run(() => clean(Number(id), true)).catch(() => undefined)
+    if (order === 'clean')
+      void bestEffort('delete the files of an upgrade', () => this.#files.run(() => clean(Number(id), true)))
     if (next === 'ordered') {
       await writeDurably(join(folder, 'limit'), String(Math.ceil(timeoutMs / 1_000)))
       this.#replacedBy = id
@@ -147,6 +150,7 @@ export class ThisMachine {
     // Builds of a checkout have the same version, so a file is installed in any case.
     if (repository && same) return writeDurably(join(folder, 'unneeded'), '')
     await this.#run(folder, `${PACK}\nsync old.deb new.deb`, 'old.deb')
+    // eslint-disable-next-line essaim/no-discarded-errors -- every error fails the probe
     const outcome = await this.#components.probe().then(
       () => 'passed',
       () => 'failed',
@@ -169,16 +173,16 @@ export class ThisMachine {
       await writeDurably(join(folder, 'reason'), `the new version cannot start containers: ${messageOf(error)}`)
       await rename(join(folder, 'waiting'), join(folder, 'undoing'))
     }
-    this.#probeWithRetries()
-      .then(() => (probing.hasPassed = true), goBack)
-      // The unit goes back at its time limit in any case.
-      .catch(() => undefined)
+    // The unit rolls back after its timeout in any case.
+    void bestEffort('roll back the upgrade', () =>
+      this.#probeWithRetries().then(() => (probing.hasPassed = true), goBack),
+    )
   }
 
   #couldStartContainers(folder: string): boolean {
     const file = join(folder, 'probe')
     // Earlier versions have no probe.
-    return existsSync(file) ? readFileSync(file, 'utf8') === 'passed' : this.#components.runsContainers()
+    return pathExists(file) ? readFileSync(file, 'utf8') === 'passed' : this.#components.runsContainers()
   }
 
   async #probeWithRetries(): Promise<void> {
@@ -213,15 +217,14 @@ export class ThisMachine {
   }
 
   #stateOf(id: string): UpgradeState {
-    const stored = STORED.find((state) => existsSync(join(HOME, id, state)))
+    const stored = STORED.find((state) => pathExists(join(HOME, id, state)))
     if (stored) return stored === 'waiting' && this.#replacedBy === id ? 'installing' : stored
     if (this.#preparing?.id !== id) return 'none'
     return this.#preparing.failure === undefined ? 'preparing' : 'failed'
   }
 
   async #report(id: string): Promise<OwnReport> {
-    const read = (name: string): string =>
-      existsSync(join(HOME, id, name)) ? readFileSync(join(HOME, id, name), 'utf8') : ''
+    const read = (name: string): string => readTextIfPresent(join(HOME, id, name)) ?? ''
     const cut = (text: string): string => toPlainText(text).trim().slice(0, 400)
     const stored = this.#stateOf(id)
     // The leader keeps a version only in the state `waiting`. So the probe also counts with a leader that does not know it.
@@ -234,7 +237,7 @@ export class ThisMachine {
       bootId: readBootId(),
       uptimeMs: process.uptime() * 1_000,
       proxyProblem: cut(await this.#components.proxyProblem()),
-      needsReboot: existsSync('/run/reboot-required'),
+      needsReboot: pathExists('/run/reboot-required'),
       hasSystemd: hasSystemd(),
       hasPackage: this.#components.hasPackage,
     }
@@ -258,18 +261,17 @@ export class ThisMachine {
 }
 
 /** The nodes of the quick start and of tests share a machine. They have their own /run, so they never reboot it. */
-const hasSystemd = (): boolean => existsSync('/run/systemd/system')
+const hasSystemd = (): boolean => pathExists('/run/systemd/system')
 const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
 const uploadOf = (architecture: string): string => join(HOME, `${architecture}.deb`)
 const systemctl = (...args: readonly string[]) => runProgram('systemctl', args, { timeoutMs: SYSTEMD_TIMEOUT_MS })
-const listUpgrades = (): readonly number[] =>
-  existsSync(HOME) ? readdirSync(HOME).map(Number).filter(Number.isInteger) : []
+const listUpgrades = (): readonly number[] => listIfPresent(HOME).map(Number).filter(Number.isInteger)
 
 /** Removes the upgrades up to this id. With `isLast`, also what they share, unless a later one has begun. */
 async function clean(id: number, isLast: boolean): Promise<void> {
   for (const other of listUpgrades()) if (other <= id) await rm(join(HOME, String(other)), { recursive: true })
   if (!isLast || listUpgrades().length > 0) return
-  if (existsSync(UNIT_FILE)) await systemctl('disable', UNIT)
+  if (pathExists(UNIT_FILE)) await systemctl('disable', UNIT)
   for (const file of [UNIT_FILE, uploadOf('amd64'), uploadOf('arm64')]) await rm(file, { force: true })
 }
 

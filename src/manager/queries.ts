@@ -1,8 +1,9 @@
 /** Sends queries from the manager to this machine's essaimd. essaimd reads them from a stream, and answers each with a call. */
 import type { Empty } from '../../proto/gen/control.ts'
+import { bestEffort } from '../shared/base/best-effort.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { deadlineExceeded } from '../shared/base/errors.ts'
-import { untilAborted } from '../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../shared/base/lifecycle.ts'
 import type { CallContext, MessageSink } from './rpc/contract.ts'
 
 /** Longer than essaimd's own time limits, so that the user gets essaimd's more precise error. */
@@ -29,7 +30,7 @@ export class Queries<Query extends Numbered, Answer extends Numbered> {
   readonly watch = async (_: Empty, sink: MessageSink<Query>, { signal }: CallContext): Promise<void> => {
     this.#sink = sink
     for (const { query } of this.#open.values()) this.#send(query)
-    await untilAborted(new Promise(() => undefined), signal).catch(() => undefined)
+    await whenSettled(untilAborted(new Promise(() => undefined), signal))
     if (this.#sink === sink) this.#sink = undefined
   }
 
@@ -60,6 +61,6 @@ export class Queries<Query extends Numbered, Answer extends Numbered> {
 
   /** If essaimd is not connected, it receives the query when it connects again. */
   #send(query: Query): void {
-    this.#sink?.write(query).catch(() => undefined)
+    void bestEffort('send a query', () => this.#sink?.write(query))
   }
 }

@@ -5,7 +5,7 @@
  * overlap. All calls of `wake` during a round cause one more round. A round that throws is repeated after a pause, for
  * as long as this manager is the leader.
  */
-import { sleep, type Clock, type Timer } from '../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock, type Timer } from '../shared/base/clock.ts'
 import { EssaimError } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { LeaderLoop } from './store/contract.ts'
@@ -105,7 +105,7 @@ export abstract class RoundLoop implements LeaderLoop {
       if (!(error instanceof EssaimError && LEADERSHIP_CODES.has(error.code)))
         this.#logger.warn({ loop: this.name, error }, 'leader loop failed; retrying')
       this.#roundWanted = true
-      await sleep(this.#clock, this.#retryMs, signal).catch(() => undefined)
+      await sleepUnlessAborted(this.#clock, this.#retryMs, signal)
     }
   }
 }

@@ -1,6 +1,7 @@
 /** Prepares the host's kernel for containers, and checks whether it can encrypt overlays. */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { failedPrecondition, hasCode } from '../shared/base/errors.ts'
+import { pathExists } from '../shared/base/read-state.ts'
 import type { NetworkDefinition } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { isEncrypted } from './plan/model.ts'
@@ -9,7 +10,7 @@ import type { PlaneState } from './plane-state.ts'
 const FORWARDING = { ip: 'net/ipv4/ip_forward', ip6: 'net/ipv6/conf/all/forwarding' } as const
 
 const isOff = (key: string): boolean =>
-  existsSync(`/proc/sys/${key}`) && readFileSync(`/proc/sys/${key}`, 'utf8').trim() === '0'
+  pathExists(`/proc/sys/${key}`) && readFileSync(`/proc/sys/${key}`, 'utf8').trim() === '0'
 
 /**
  * Enables forwarding and enlarges the neighbour tables. If forwarding was off, it first stores the names of the host's

@@ -1,5 +1,5 @@
 /** Combines the DNS settings of a container with those of the daemon and the host. */
-import { readFileSync } from 'node:fs'
+import { readTextIfPresent } from '../shared/base/read-state.ts'
 import type { DnsOptions } from './contract.ts'
 import {
   isLoopback,
@@ -48,11 +48,7 @@ export class ResolverSettings {
   }
 
   #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {
-    try {
-      return parseResolvConf(readFileSync(path, 'utf8'))
-    } catch {
-      return { nameservers: [], search: [], options: [] }
-    }
+    return parseResolvConf(readTextIfPresent(path) ?? '')
   }
 
   /** Returns the container's DNS settings, with the daemon's defaults for missing ones. */

@@ -20,6 +20,7 @@ export async function dialSandbox(
   // Many servers trust their loopback. Every program on the user's machine would then get in without a password.
   for (const address of [...own, '127.0.0.1', '::1']) {
     // The kernel may have no IPv6, or the container may have ended.
+    // eslint-disable-next-line essaim/no-discarded-errors -- the caller reports that no address works
     const [fd] = await kernel.run([{ do: 'socket.create', ns: sandbox.netnsPath, address }]).catch(() => [])
     if (typeof fd !== 'number') continue
     if (await connects(clock, fd, address, port))

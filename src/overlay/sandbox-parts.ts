@@ -1,6 +1,6 @@
 /** Chooses the interface names, DNS settings and gateways of a sandbox, and explains the kernel's errors. */
 import { statfsSync } from 'node:fs'
-import { conflict, EssaimError, failedPrecondition, hasCode } from '../shared/base/errors.ts'
+import { conflict, EssaimError, failedPrecondition, hasCode, unlessErrno } from '../shared/base/errors.ts'
 import { OVERLAY_SOURCE } from '../shared/base/overlay-source.ts'
 import { systemRandom } from '../shared/base/ids.ts'
 import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
@@ -86,11 +86,7 @@ export function nodeGateway(model: Model): string {
 }
 
 export function isNamespace(path: string): boolean {
-  try {
-    return statfsSync(path).type === NSFS_MAGIC
-  } catch {
-    return false
-  }
+  return unlessErrno(['ENOENT'], () => statfsSync(path).type) === NSFS_MAGIC
 }
 
 /** Returns the IPv6 state of an endpoint on an overlay. Every node can derive it from the IPv4 address. */

@@ -1,5 +1,6 @@
 /** Manages the network namespaces of containers. Every method must run alone, in the plane's queue. */
 import { mkdirSync } from 'node:fs'
+import { bestEffort } from '../shared/base/best-effort.ts'
 import { notFound, permissionDenied } from '../shared/base/errors.ts'
 import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/network-names.ts'
@@ -95,7 +96,9 @@ export class Sandboxes {
       await this.#serveDns(record, results)
     } catch (thrown) {
       // If an undo step fails, either there was nothing to undo, or the next audit repairs the rest.
-      await this.#o.kernel.run(undo, { continueAfterFailure: true }).catch(() => undefined)
+      await bestEffort('undo the network of a container', () =>
+        this.#o.kernel.run(undo, { continueAfterFailure: true }),
+      )
       throw thrown
     }
   }

@@ -6,11 +6,13 @@
  * synced, because a reboot also removes everything that they describe.
  */
 import { generateKeyPairSync } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffortSync } from '../shared/base/best-effort.ts'
 import { readWithSpare, writeWithSpareSync } from '../shared/base/checked-file.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-file.ts'
 import { systemErrorCode, dataLoss } from '../shared/base/errors.ts'
+import { readTextIfPresent } from '../shared/base/read-state.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 
@@ -90,18 +92,17 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
 }
 
 function openOwnAddress(path: string): Pick<PlaneStore, 'ownAddress' | 'saveOwnAddress'> {
-  let stored = existsSync(path) ? readFileSync(path, 'utf8') : ''
+  let stored = readTextIfPresent(path) ?? ''
   let known = stored
   return {
     ownAddress: () => known,
     saveOwnAddress(address) {
       known = address
-      try {
+      // A full disk must not stop the programming of networks.
+      bestEffortSync("store the node's address", () => {
         if (stored !== address) writeDurablySync(path, address)
         stored = address
-      } catch {
-        // A full disk must not stop the programming of networks.
-      }
+      })
     },
   }
 }

@@ -8,6 +8,7 @@ import {
   type TaskStatus,
   type NodeCondition,
 } from '../../proto/gen/objects.ts'
+import { bestEffort } from '../shared/base/best-effort.ts'
 import type { Timer } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
 import { Agent } from './agent/agent.ts'
@@ -269,7 +270,7 @@ class TaskWorker implements NodeWorker {
       const { roundTripMs, networkProblems = [] } = this.#description ?? {}
       const isSame =
         roundTripMs === this.#agent?.roundTripMs && networkProblems.join() === this.networkProblems().join()
-      if (!isSame) this.descriptionChanged().catch(() => undefined)
+      if (!isSame) void bestEffort("send the node's description", () => this.descriptionChanged())
       // Tasks may start or end on a node that stays silent.
       if (this.#network.silentNodes.size > 0) this.#describeSoon(PROBLEM_DELAY_MS)
     })

@@ -1,5 +1,5 @@
 /** Converts the parameters of `POST /build` to a request for the builder. */
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { parseContextAddress } from '../../engine/build/context.ts'
 import type { BuildRequest, NamedContext } from '../../engine/build/contract.ts'
 import type { HostConfig } from '../../shared/api-types/containers.ts'
@@ -139,13 +139,9 @@ export function parseRegistryConfig(
   header: string | readonly string[] | undefined,
 ): Readonly<Record<string, AuthConfig>> {
   if (typeof header !== 'string' || header === '') return {}
-  try {
-    const value: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))
-    // Go's client sends null for an empty map.
-    if (value === null) return {}
-    if (typeof value === 'object' && !Array.isArray(value)) return value as Record<string, AuthConfig>
-  } catch {
-    // Reported below.
-  }
+  const value = unlessMalformed((): unknown => JSON.parse(Buffer.from(header, 'base64url').toString('utf8')))
+  // Go's client sends null for an empty map.
+  if (value === null) return {}
+  if (typeof value === 'object' && !Array.isArray(value)) return value as Record<string, AuthConfig>
   throw invalidArgument('bad-credentials', 'invalid X-Registry-Config header: base64url of a JSON object is expected')
 }

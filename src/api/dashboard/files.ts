@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
-import { notFound } from '../../shared/base/errors.ts'
+import { ignoreErrno, notFound } from '../../shared/base/errors.ts'
 
 const TYPES: Readonly<Record<string, string>> = {
   html: 'text/html; charset=utf-8',
@@ -18,7 +18,8 @@ const TYPES: Readonly<Record<string, string>> = {
 export async function serveFile(folder: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const [path = ''] = (request.url ?? '').split('?')
   const name = path === '/' ? 'index.html' : /^\/assets\/([\w-]+\.(?:js|css|svg|woff2))$/.exec(path)?.[1]
-  const packed = name === undefined ? undefined : await readFile(join(folder, `${name}.gz`)).catch(() => undefined)
+  const packed =
+    name === undefined ? undefined : await readFile(join(folder, `${name}.gz`)).catch(ignoreErrno('ENOENT'))
   if (name === undefined || packed === undefined) throw notFound('page-not-found', 'page not found')
   const takesGzip = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
   const content = takesGzip ? packed : await promisify(gunzip)(packed)

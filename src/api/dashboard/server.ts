@@ -134,6 +134,7 @@ function checkSender(backend: DashboardBackend, { method, headers }: IncomingMes
 
 async function logIn(backend: DashboardBackend, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const isSmall = Number(request.headers['content-length']) <= MAX_LOGIN_BYTES
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error refuses the login
   const { Code, Passkey } = Object(isSmall ? await json(request).catch(() => null) : null) as Record<string, unknown>
   const login = typeof Code === 'string' ? { Code } : typeof Passkey === 'string' ? { Passkey } : undefined
   if (login === undefined) throw invalidArgument('bad-login', 'Code must be the code of a link')
@@ -168,6 +169,7 @@ async function openShell(
     // The exec's end closes the WebSocket after the last output. The page's end must not wait for the exec.
     page.once('end', () => exec.destroy())
     page.pipe(exec)
+    // eslint-disable-next-line essaim/no-discarded-errors -- every error closes the connection
     await pipeline(exec, page).catch(() => socket.destroy())
   } finally {
     exec.destroy()

@@ -8,7 +8,7 @@ import type {
   RecoveryMessage,
   RestoredVolume,
 } from '../../shared/api-types/backups.ts'
-import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, ignoreFailedRequest, invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { instantMs } from '../../shared/base/units.ts'
@@ -65,7 +65,8 @@ async function list(ctx: Caller, deps: BackupRouteDeps): Promise<BackupStatus> {
   const overview = await deps.control.getBackups({}, ctx.signal)
   // A coordinator that does not answer runs no job that could succeed.
   const jobs =
-    overview.settings?.target && (await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(() => []))
+    overview.settings?.target &&
+    ((await deps.listJobs(deps.coordinatorOf(overview), ctx.signal).catch(ignoreFailedRequest)) ?? [])
   const status = toBackupStatus(onlyOwn(ctx, overview), jobs)
   return deployerOf(ctx) ? { ...status, URL: '', Warnings: [] } : status
 }

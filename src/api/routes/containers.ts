@@ -1,5 +1,5 @@
 /** The routes `/containers/*`. */
-import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { ignoreNotFound, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { ContainerStats } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { readBody } from '../fields/index.ts'
@@ -242,12 +242,8 @@ async function stats(ctx: RouteContext, engine: ContainerEngine, options: Contai
   await out.write(before)
   while (!out.closed && !ctx.signal.aborted) {
     await options.pause(STATS_PERIOD_MS, ctx.signal)
-    let now: ContainerStats
-    try {
-      now = await engine.stats(id(ctx))
-    } catch {
-      break
-    }
+    const now = await engine.stats(id(ctx)).catch(ignoreNotFound)
+    if (now === undefined) break
     await out.write(withPreviousSample(now, before))
     before = now
   }

@@ -74,7 +74,12 @@ export class ClusterMetrics {
     const chosen = answers.filter(({ nodeId }) => (only ?? nodeId) === nodeId)
     const nodes = []
     for (const { nodeId, hostname, reply } of chosen)
-      nodes.push({ nodeId, hostname, layers: reply ?? (await recorder.read('copy', nodeId, query).catch(() => [])) })
+      nodes.push({
+        nodeId,
+        hostname,
+        // eslint-disable-next-line essaim/no-discarded-errors -- the response names this node as silent
+        layers: reply ?? (await recorder.read('copy', nodeId, query).catch(() => [])),
+      })
     const series = combineSeries(nodes, query, metrics ?? METRIC_NAMES)
     if (series === undefined)
       throw badParameter('points', `lower: a reply may have ${MAX_VALUES} values of each metric`)
@@ -110,6 +115,7 @@ export class ClusterMetrics {
     if (shared === undefined) {
       const forgetAfter = (ms: number) => this.#deps.clock.after(ms, () => this.#views.delete(detail))
       this.#views.set(detail, (shared = this.#ask(detail)))
+      // eslint-disable-next-line essaim/no-discarded-errors -- the callers receive the error
       shared.then(
         ({ nodes }) => forgetAfter(detail === 'latest' ? toShareMs(nodes.length, SHARE_MS) : SHARE_MS),
         () => forgetAfter(SHARE_MS),

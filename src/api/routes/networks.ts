@@ -7,6 +7,7 @@ import {
   EssaimError,
   failedPrecondition,
   hasCode,
+  ignoreFailedRequest,
   invalidArgument,
   messageOf,
   notFound,
@@ -234,7 +235,7 @@ async function createLocal(ctx: RouteContext, deps: NetworkRouteDeps, request: N
   const shared = await deps
     .cluster()
     ?.get(request.Name ?? '', signal)
-    .catch(() => undefined)
+    .catch(ignoreFailedRequest)
   if (shared !== undefined && shared.Name === request.Name && !PREDEFINED.includes(shared.Name))
     throw nameTaken(request)
   return (await deps.plane.createNetwork(localNetworkRequest(request))).id

@@ -10,7 +10,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { hasClass, hasCode, notFound, unavailable } from '../../shared/base/errors.ts'
+import { hasClass, hasCode, ignoreFailedRequest, notFound, unavailable } from '../../shared/base/errors.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
@@ -176,7 +176,7 @@ async function findElsewhere(
   signal: AbortSignal,
 ): Promise<RemoteContainer | undefined> {
   if (!matchesLocalId) return remote.find(reference, signal)
-  const found = await remote.find(reference, signal).catch(() => undefined)
+  const found = await remote.find(reference, signal).catch(ignoreFailedRequest)
   return found?.containerId.startsWith(reference) === true ? undefined : found
 }
 

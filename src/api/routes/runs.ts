@@ -2,6 +2,7 @@
 import { RunStatus } from '../../../proto/gen/runs.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { RunProgress } from '../../shared/api-types/routes/runs.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -53,7 +54,7 @@ async function* holdRun(deps: RunRouteDeps, taskId: string, signal: AbortSignal)
     }
   } finally {
     // After a failure, the leader notices that nobody follows the run.
-    await deps.control.removeRun({ reference: taskId }).catch(() => undefined)
+    await bestEffort('remove a finished run', () => deps.control.removeRun({ reference: taskId }))
   }
 }
 

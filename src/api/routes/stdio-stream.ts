@@ -5,6 +5,7 @@
 import { finished, type Duplex, type Writable } from 'node:stream'
 import { once } from 'node:events'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { AttachedStreams } from '../../engine/contract.ts'
 import type { ApiVersion, RouteContext } from '../route.ts'
 import { DetachFilter } from './detach-keys.ts'
@@ -42,6 +43,7 @@ export function frame(stream: 'stdout' | 'stderr', data: Buffer): Buffer {
 async function writeOut(out: Writable, data: Buffer, signal: AbortSignal): Promise<boolean> {
   if (out.destroyed || out.writableEnded) return false
   if (out.write(data)) return true
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error means that the client is gone
   try {
     await once(out, 'drain', { signal })
     return true
@@ -82,7 +84,7 @@ export async function pump(
   framed = !streams.tty,
 ): Promise<void> {
   connection.on('error', () => undefined)
-  const gone = once(connection, 'close', { signal }).catch(() => undefined)
+  const gone = whenSettled(once(connection, 'close', { signal }))
   const { stdin } = streams
   if (stdin) {
     const filter = new DetachFilter(streams.tty ? detachKeys : [])

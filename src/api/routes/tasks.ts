@@ -1,6 +1,6 @@
 /** The routes `/tasks`: list, inspect, logs. */
 import { Task, TaskState, type Network } from '../../../proto/gen/objects.ts'
-import { hasClass } from '../../shared/base/errors.ts'
+import { hasClass, ignoreFailedRequest } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { taskSpecToJson } from '../../shared/service-spec/task.ts'
 import { taskToJson } from '../convert/tasks.ts'
@@ -63,7 +63,7 @@ async function inspect(ctx: RouteContext, deps: TaskRouteDeps): Promise<void> {
 async function findRemoved(ctx: RouteContext, deps: TaskRouteDeps, id: string): Promise<object | undefined> {
   const found = (await deps.clusterLogs?.())?.recentTask(id)
   const service =
-    found && (await deps.control.getService({ reference: found.serviceId }, ctx.signal).catch(() => undefined))
+    found && (await deps.control.getService({ reference: found.serviceId }, ctx.signal).catch(ignoreFailedRequest))
   if (service === undefined) return undefined
   const state = TaskState.REMOVE
   return taskToJson(Task.fromPartial({ ...found, id, desiredState: state, status: { state } }), {}, new Map())

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { runProgramSync } from '../../shared/base/program.ts'
+import { readTextIfPresent } from '../../shared/base/read-state.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
@@ -107,11 +108,7 @@ export function findRemappedIds({ usernsRemap }: Configuration): IdRanges | unde
 }
 
 function readOrEmpty(file: string): string {
-  try {
-    return readFileSync(file, 'utf8')
-  } catch {
-    return ''
-  }
+  return readTextIfPresent(file) ?? ''
 }
 
 function ensureDefaultAccount(): void {

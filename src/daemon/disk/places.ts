@@ -1,6 +1,7 @@
 /** Measures every file system to which this node's containers write, and finds the volumes that fill one. */
 import { StoragePlace, type VolumeGrowth } from '../../../proto/gen/status.ts'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { findShortage } from '../../shared/problems/index.ts'
 import { REPLICATED, type Replicator } from '../../data/replication/index.ts'
@@ -93,6 +94,7 @@ export class PlaceWatch {
     const options = { mayHang: mayHang(path), clock }
     const measure = (): Promise<FileSystemSpace> => runFileJob('measureSpace', path, options)
     if (options.mayHang) return this.#patiently(`space ${path}`, measure)
+    // eslint-disable-next-line essaim/no-discarded-errors -- only a report shows the result
     return measure().catch(() => (isWithin(path, dataRoot) ? root : undefined))
   }
 
@@ -110,10 +112,10 @@ export class PlaceWatch {
     const grown: VolumeGrowth[] = []
     for (const { name, path: root } of folders) {
       const request = { root, sinceMs: clock.wallMs() - GROWTH_WINDOW_MS }
-      const written = await runFileJob('measureWritten', request, { mayHang: mayHang(root), clock }).catch(
-        () => undefined,
-      )
-      if (written !== undefined && written.files > 0) grown.push({ name, ...written })
+      await bestEffort('measure the growth of a volume', async () => {
+        const written = await runFileJob('measureWritten', request, { mayHang: mayHang(root), clock })
+        if (written.files > 0) grown.push({ name, ...written })
+      })
     }
     return grown
   }
@@ -127,6 +129,7 @@ export class PlaceWatch {
     if (startMs >= result.dueMs) {
       result.dueMs = Infinity
       const done = new AbortController()
+      // eslint-disable-next-line essaim/no-discarded-errors -- an unknown result is measured again later
       void measure()
         .catch(() => undefined)
         .then((value) => {
@@ -134,7 +137,7 @@ export class PlaceWatch {
           result.dueMs = startMs + Math.min(KEEP_FACTOR * (clock.monotonicMs() - startMs), GROWTH_WINDOW_MS / 24)
           done.abort()
         })
-      await sleep(clock, WAIT_MS, done.signal).catch(() => undefined)
+      await sleepUnlessAborted(clock, WAIT_MS, done.signal)
     }
     return result.value as T | undefined
   }

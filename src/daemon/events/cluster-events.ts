@@ -7,7 +7,7 @@
  */
 import type { WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -64,7 +64,7 @@ export class ClusterEvents {
         logger.debug({ reason: messageOf(error) }, 'stream of cluster events ended')
       }
       this.#pause = new AbortController()
-      await sleep(clock, RETRY_MS, AbortSignal.any([signal, this.#pause.signal])).catch(() => undefined)
+      await sleepUnlessAborted(clock, RETRY_MS, AbortSignal.any([signal, this.#pause.signal]))
     }
   }
 

@@ -4,7 +4,14 @@
  */
 import path from 'node:path'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { dataLoss, EssaimError, failedPrecondition, hasClass, messageOf } from '../../shared/base/errors.ts'
+import {
+  dataLoss,
+  EssaimError,
+  failedPrecondition,
+  hasClass,
+  ignoreFailedRequest,
+  messageOf,
+} from '../../shared/base/errors.ts'
 import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
@@ -205,7 +212,7 @@ export class GroupEntry {
     if (!credentials || !identity || !hasClass(refusal, 'permission-denied')) return
     const signal = AbortSignal.any([this.#stopping, AbortSignal.timeout(ADD_TIMEOUT_MS)])
     const status = fetchCertificateStatus([address], credentials.current(), identity.clusterId, signal)
-    const removed = await isNoLongerManager(status).catch(() => false)
+    const removed = (await isNoLongerManager(status).catch(ignoreFailedRequest)) ?? false
     if (removed) throw failedPrecondition('manager-no-more', 'this node is a worker in the cluster', { cause: refusal })
   }
 

@@ -5,7 +5,7 @@ import { closeSync, openSync, readFileSync, renameSync, statSync } from 'node:fs
 import { dirname } from 'node:path'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { systemErrorCode } from '../../shared/base/errors.ts'
-import { runProgramSync } from '../../shared/base/program.ts'
+import { guardSpawn, runProgramSync } from '../../shared/base/program.ts'
 import { programFile } from '../paths.ts'
 import type { ManagerConfiguration } from './configuration.ts'
 
@@ -53,29 +53,29 @@ export function launchManager(options: LaunchOptions): ChildProcess {
   maybeRotateLog(options.logFile)
   const log = openSync(options.logFile, 'a', 0o600)
   try {
-    const child = spawn(
-      'nice',
-      [
-        '-n',
-        NICENESS,
-        'flock',
-        '--nonblock',
-        '--no-fork',
-        `--conflict-exit-code=${String(EXIT_FOLDER_TAKEN)}`,
-        dirname(options.configurationFile),
-        ...['prlimit', formatCoreLimit()],
-        ...['setpriv', ...keepOnly(findNeededCapabilities(options.configurationFile))],
-        process.execPath,
-        ...MANAGER_NODE_FLAGS,
-        PROGRAM,
-        '--config',
-        options.configurationFile,
-        ...(options.forceNewCluster ? ['--force-new-cluster'] : []),
-      ],
-      { detached: true, stdio: ['ignore', log, log], cwd: '/' },
+    const child = guardSpawn(
+      spawn(
+        'nice',
+        [
+          '-n',
+          NICENESS,
+          'flock',
+          '--nonblock',
+          '--no-fork',
+          `--conflict-exit-code=${String(EXIT_FOLDER_TAKEN)}`,
+          dirname(options.configurationFile),
+          ...['prlimit', formatCoreLimit()],
+          ...['setpriv', ...keepOnly(findNeededCapabilities(options.configurationFile))],
+          process.execPath,
+          ...MANAGER_NODE_FLAGS,
+          PROGRAM,
+          '--config',
+          options.configurationFile,
+          ...(options.forceNewCluster ? ['--force-new-cluster'] : []),
+        ],
+        { detached: true, stdio: ['ignore', log, log], cwd: '/' },
+      ),
     )
-    // The caller also handles this event. But without a listener from the start, it would end essaimd.
-    child.on('error', () => undefined)
     child.unref()
     return child
   } finally {

@@ -1,5 +1,6 @@
 /** The calls that essaimd makes to the manager process on the same machine. */
-import { EssaimError } from '../../shared/base/errors.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { EssaimError, ignoreFailedRequest } from '../../shared/base/errors.ts'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics, type ManagerState } from '../../../proto/gen/local.ts'
 import { NodeRole, Reachability, type Cluster } from '../../../proto/gen/objects.ts'
@@ -59,7 +60,7 @@ export async function stopForRestart(
 ): Promise<{ readonly unlocked: Promise<void> }> {
   const asked =
     supervisor.state && supervisor.call(LocalManagerService.getUnlockKey, {}, AbortSignal.timeout(KEY_TIMEOUT_MS))
-  const { unlockKey = '' } = (await asked?.catch(() => undefined)) ?? {}
+  const { unlockKey = '' } = (await asked?.catch(ignoreFailedRequest)) ?? {}
   await supervisor.stop(options)
   const unlock = async (): Promise<void> => {
     if (unlockKey === '') return
@@ -68,7 +69,7 @@ export async function stopForRestart(
     await supervisor.call(LocalManagerService.unlock, { unlockKey })
     await supervisor.waitFor(({ phase }) => phase !== ManagerPhase.LOCKED, limit)
   }
-  return { unlocked: unlock().catch(() => undefined) }
+  return { unlocked: bestEffort('unlock the restarted manager', unlock) }
 }
 
 /** Returns the manager's ids and its current certificate. */
@@ -121,9 +122,5 @@ async function askIfServing<T>(
   ask: (signal: AbortSignal) => Promise<T>,
 ): Promise<T | undefined> {
   if (supervisor.state?.phase !== ManagerPhase.RUNNING) return undefined
-  try {
-    return await ask(AbortSignal.timeout(INFO_TIMEOUT_MS))
-  } catch {
-    return undefined
-  }
+  return await ask(AbortSignal.timeout(INFO_TIMEOUT_MS)).catch(ignoreFailedRequest)
 }

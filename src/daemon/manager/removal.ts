@@ -1,6 +1,6 @@
 /** Asks other managers whether this node is still a manager of the cluster. */
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { hasCode, ignoreFailedRequest, messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { CertificateStatus } from '../../../proto/gen/ca.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
@@ -100,7 +100,7 @@ export class RemovalWatch {
    */
   async #wasRecoveredSince(addresses: readonly string[]): Promise<boolean> {
     for (const address of addresses) {
-      const status = await this.#components.askStatus([address], this.#stopping.signal).catch(() => undefined)
+      const status = await this.#components.askStatus([address], this.#stopping.signal).catch(ignoreFailedRequest)
       if ((status?.recoveredAtMs ?? 0) <= this.#options.recoveredAtMs) continue
       this.#components.logger.warn({ address }, 'the cluster was recovered; found a manager of the new raft group')
       return true

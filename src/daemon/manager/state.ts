@@ -1,5 +1,6 @@
 /** Holds the state of the manager process, and sends it to essaimd. */
 import { ManagerState } from '../../../proto/gen/local.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import type { MessageSink } from '../../manager/rpc/index.ts'
 
@@ -26,7 +27,7 @@ export class StateBoard {
     let sent: ManagerState | undefined
     while (!signal.aborted) {
       if (sent === this.#state) {
-        await this.#waiters.next(() => true, signal).catch(() => undefined)
+        await whenSettled(this.#waiters.next(() => true, signal))
         continue
       }
       sent = this.#state

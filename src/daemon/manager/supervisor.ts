@@ -7,15 +7,17 @@
  * It ends by itself if a new start may help. A process of another version transfers leadership and is replaced.
  */
 import type { ChildProcess } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
 import type { Client } from '@grpc/grpc-js'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
+import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { watchFolder } from '../../shared/base/folder-watch.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
+import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
 import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
@@ -205,7 +207,7 @@ export class ManagerSupervisor {
       if (ended()) return
       this.#set(undefined)
       if (clock.monotonicMs() - startedAtMs > HEALTHY_AFTER_MS) backoffMs = FIRST_BACKOFF_MS
-      await sleep(clock, backoffMs, signal).catch(() => undefined)
+      await sleepUnlessAborted(clock, backoffMs, signal)
       backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS)
     }
   }
@@ -237,16 +239,10 @@ export class ManagerSupervisor {
   ): Promise<{ readonly process: ProcessIdentity; readonly program: string } | undefined> {
     const channel = openLocalChannel(this.#socket)
     try {
-      const { pid, program } = await callUnary(
-        channel,
-        LocalManagerService.getState,
-        {},
-        { timeoutMs, ...(signal ? { signal } : {}) },
-      )
-      const found = identify(pid)
-      return found && { process: found, program }
-    } catch {
-      return undefined
+      const options = { timeoutMs, ...(signal ? { signal } : {}) }
+      const state = await callUnary(channel, LocalManagerService.getState, {}, options).catch(ignoreFailedRequest)
+      const found = state && identify(state.pid)
+      return found && { process: found, program: state.program }
     } finally {
       channel.close()
     }
@@ -356,19 +352,15 @@ function awaitExit(child: ChildProcess): Promise<string> {
 }
 
 function processOfFile(file: string): ProcessIdentity | undefined {
-  try {
-    const found = JSON.parse(readFileSync(file, 'utf8')) as ProcessIdentity
-    return isAlive(found) ? found : undefined
-  } catch {
-    return undefined
-  }
+  const found = readRecord(file, (text) => JSON.parse(text) as ProcessIdentity).value
+  return found && isAlive(found) ? found : undefined
 }
 
 /** Resolves when a file is created that does not exist yet. Its folder must exist. */
 function fileAppears(file: string, signal: AbortSignal): { readonly promise: Promise<void>; cancel(): void } {
   const { promise, resolve, reject } = Promise.withResolvers<undefined>()
   const onChange = (): void => {
-    if (existsSync(file)) resolve(undefined)
+    if (pathExists(file)) resolve(undefined)
   }
   const cancel = watchFolder(path.dirname(file), onChange, file)
   signal.addEventListener(
@@ -377,6 +369,6 @@ function fileAppears(file: string, signal: AbortSignal): { readonly promise: Pro
     { once: true },
   )
   // If the launch fails, nobody waits for this promise. Its rejection must not end the process.
-  promise.catch(() => undefined)
+  void whenSettled(promise)
   return { promise, cancel }
 }

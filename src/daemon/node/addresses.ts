@@ -64,6 +64,7 @@ export function addressesNow(
   interfaces: readonly InterfaceAddress[],
 ): NodeAddresses {
   if (areAllHere(before, interfaces)) return before
+  // eslint-disable-next-line essaim/no-discarded-errors -- the next round resolves them again
   try {
     return resolveAddresses(request, interfaces)
   } catch {

@@ -7,7 +7,7 @@
  */
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
-import type { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { whenSettled, type SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
@@ -132,7 +132,7 @@ export class MembershipLoop {
     const { membership } = this.#components
     await membership.readCredentials()
     // Later rounds retry failed steps. Containers do not need the swarm, so the daemon starts anyway.
-    await this.#settle().catch(() => undefined)
+    await whenSettled(this.#settle())
     membership.emit()
     this.kick()
   }

@@ -1,10 +1,12 @@
 /** Applies the rules of addresses.ts to the interfaces of this machine and the daemon's settings. */
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces, type NetworkInterfaceInfo } from 'node:os'
 import { DEFAULT_CONTROL_PORT } from '../../shared/base/cluster-defaults.ts'
+import { ignoreFailedLookup } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { WIREGUARD_LINK } from '../../overlay/index.ts'
 import {
   addressesNow,
@@ -54,6 +56,7 @@ export async function currentAddresses(
   if (await canBindAll(before)) return before
   const interfaces = ownInterfaces()
   if (areAllHere(before, interfaces)) return before
+  // eslint-disable-next-line essaim/no-discarded-errors -- the next round looks for the route again
   const towards = await addressTowards(managers).catch(() => undefined)
   return addressesNow(before, requestOf(asked, options, towards), interfaces)
 }
@@ -75,7 +78,7 @@ function machineInterfaces(): readonly (readonly [name: string, addresses: Netwo
  */
 export async function canBindAll({ listen, advertise, dataPath }: NodeAddresses): Promise<boolean> {
   const acceptsAnyAddress = readFileSync('/proc/sys/net/ipv4/ip_nonlocal_bind', 'utf8').trim() === '1'
-  if (acceptsAnyAddress || existsSync(`/proc/sys/net/ipv4/conf/${WIREGUARD_LINK}`)) return false
+  if (acceptsAnyAddress || pathExists(`/proc/sys/net/ipv4/conf/${WIREGUARD_LINK}`)) return false
   const hosts = new Set([listen.host, advertise.host, dataPath].filter((host) => !isUnspecified(host)))
   return (await Promise.all([...hosts].map(canBind))).every(Boolean)
 }
@@ -121,11 +124,7 @@ async function addressTowards(addresses: readonly string[]): Promise<string | un
 }
 
 async function lookUp(host: string): Promise<string | undefined> {
-  try {
-    return (await lookup(host)).address
-  } catch {
-    return undefined
-  }
+  return (await lookup(host).catch(ignoreFailedLookup))?.address
 }
 
 function routeTo(host: string, port: number): Promise<string | undefined> {

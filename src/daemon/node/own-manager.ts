@@ -2,6 +2,7 @@
 import type { Client } from '@grpc/grpc-js'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
 import { clusterSeenBy, fetchMetrics, hasPlainOverlay, untilServing } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
@@ -86,7 +87,7 @@ export class OwnManager {
     const isManager = record?.role === 'manager' && record.twin === undefined && !this.#loop.isRemovedFromGroup
     if (!isManager || this.#supervisor.failure !== '' || !isStarting(this.#supervisor.state?.phase)) return
     const limits = [this.#stopping, AbortSignal.timeout(MANAGER_START_MS), ...(signal ? [signal] : [])]
-    await this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)).catch(() => undefined)
+    await whenSettled(this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)))
   }
 
   /**

@@ -14,6 +14,7 @@
  * Callers must pass each `CertificateNotice` of the agent's session to `noticeCertificate`, its managers to
  * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
  */
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
 import type { EssaimError } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -245,7 +246,9 @@ export class SwarmNode {
   async #settled(): Promise<void> {
     const limit = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(SETTLE_MS)])
     // The cluster works even if this fails.
-    await this.#components.settled?.(this.#membership.record, limit).catch(() => undefined)
+    await bestEffort('wait until the node has settled', () =>
+      this.#components.settled?.(this.#membership.record, limit),
+    )
   }
 
   async #checkLeave(force: boolean): Promise<void> {

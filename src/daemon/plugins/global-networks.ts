@@ -6,7 +6,7 @@ import type { WatchEvent } from '../../../proto/gen/control.ts'
 import { StoreActionKind, type Network } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { hasCode, ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
@@ -50,7 +50,7 @@ async function round(
   const leads = isLeader()
   if (leads === undefined || (!leads && announced.size === 0)) return
   // This fails while there is no leader. The next leader starts another round.
-  const { networks } = (await control.listNetworks({ filters: {} }, signal).catch(() => undefined)) ?? {}
+  const { networks } = (await control.listNetworks({ filters: {} }, signal).catch(ignoreFailedRequest)) ?? {}
   if (networks === undefined) return
   const failures: string[] = []
   const failed = (error: unknown): void => void failures.push(messageOf(error))

@@ -2,10 +2,11 @@
  * Keeps containers from using up the epoll watches of essaimd. The kernel limits them per user, and root in a container
  * is the same user. Node.js aborts if it gets no watch.
  */
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 
 const LIMIT = 'fs/epoll/max_user_watches'
 /** Exists only in the machine's first network namespace. */
@@ -18,7 +19,7 @@ const WATCH_BYTES = 128
  * whole machine, so essaimd does not change it from inside a container or another network namespace.
  */
 export function raiseEpollLimit(logger: Logger, settings = '/proc/sys'): void {
-  if (!existsSync(`${settings}/${FIRST_NAMESPACE}`)) return
+  if (!pathExists(`${settings}/${FIRST_NAMESPACE}`)) return
   const path = `${settings}/${LIMIT}`
   const wanted = Math.ceil(totalmem() / WATCH_BYTES)
   try {

@@ -2,9 +2,9 @@
  * Reports the daemon's state to systemd, and asks systemd whether the machine is shutting down. A report is one
  * datagram to the socket in NOTIFY_SOCKET. Source: sd_notify(3).
  */
-import { existsSync } from 'node:fs'
 import { libc } from '../../shared/base/libc.ts'
 import { runProgram } from '../../shared/base/program.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 
 const AF_UNIX = 1
 const SOCK_DGRAM = 2
@@ -33,8 +33,9 @@ const QUESTION_MS = 1_000
 
 /** Returns true while systemd shuts the machine down. Returns false without systemd. */
 export async function isMachineShuttingDown(): Promise<boolean> {
-  if (!existsSync('/run/systemd/system')) return false
+  if (!pathExists('/run/systemd/system')) return false
   // The exit code is non-zero for all states except `running`, so only the output is read.
+  // eslint-disable-next-line essaim/no-discarded-errors -- in doubt, containers keep running
   return runProgram('systemctl', ['is-system-running'], { timeoutMs: QUESTION_MS, anyExitCode: true }).then(
     ({ stdout }) => stdout.trim() === 'stopping',
     () => false,

@@ -26,7 +26,7 @@ import { taskRoutes } from '../../api/routes/tasks.ts'
 import { swarmVolumeRoutes } from '../../api/routes/swarm-volumes.ts'
 import { volumeRoutes } from '../../api/routes/volumes.ts'
 import type { ApiRoute } from '../../api/route.ts'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Buildkit } from '../../engine/build/buildkit/index.ts'
@@ -221,7 +221,7 @@ export function otherNodes({ peers, swarm, clock }: Pick<RouteParts, 'peers' | '
 /** Returns the routes for this node's own containers. */
 export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly ApiRoute[] {
   return [
-    ...containerRoutes(engine, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
+    ...containerRoutes(engine, { pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
     ...execRoutes(engine),
     forwardRoute(engine),
   ]

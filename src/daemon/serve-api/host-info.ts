@@ -2,9 +2,9 @@
  * Reads facts about this machine for `/info` and `/version`. They are read once, because they do not change while the
  * daemon runs.
  */
-import { existsSync, readFileSync } from 'node:fs'
 import { arch, availableParallelism, release, version as kernelVersion } from 'node:os'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists, readKernelFile } from '../../shared/base/read-state.ts'
 import { loadAppArmorProfile, machineMemory } from '../../runtime/container/index.ts'
 
 export interface HostInfo {
@@ -41,7 +41,7 @@ const CGROUP_ROOT = '/sys/fs/cgroup'
 
 export function readHostInfo(logger: Logger): HostInfo {
   const [architecture, goArchitecture] = ARCHITECTURES[arch()] ?? [arch(), arch()]
-  const unified = existsSync(`${CGROUP_ROOT}/cgroup.controllers`)
+  const unified = pathExists(`${CGROUP_ROOT}/cgroup.controllers`)
   const osRelease = keyValues(readOr('/etc/os-release', ''))
   return {
     architecture,
@@ -54,7 +54,7 @@ export function readHostInfo(logger: Logger): HostInfo {
     memoryBytes: machineMemory(),
     cgroupVersion: unified ? '2' : '1',
     controllers: unified ? new Set(readOr(`${CGROUP_ROOT}/cgroup.controllers`, '').split(/\s+/)) : controllersOfV1(),
-    swapAccounting: unified || existsSync(`${CGROUP_ROOT}/memory/memory.memsw.limit_in_bytes`),
+    swapAccounting: unified || pathExists(`${CGROUP_ROOT}/memory/memory.memsw.limit_in_bytes`),
     apparmor: loadAppArmorProfile(logger),
     bridgeNfIptables: readOr('/proc/sys/net/bridge/bridge-nf-call-iptables', '0').trim() === '1',
     bridgeNfIp6tables: readOr('/proc/sys/net/bridge/bridge-nf-call-ip6tables', '0').trim() === '1',
@@ -70,17 +70,12 @@ function controllersOfV1(): ReadonlySet<string> {
     readOr('/proc/cgroups', '')
       .split('\n')
       .map((line) => line.split('\t')[0] ?? '')
-      .filter((name) => name !== '' && !name.startsWith('#') && existsSync(`${CGROUP_ROOT}/${name}`)),
+      .filter((name) => name !== '' && !name.startsWith('#') && pathExists(`${CGROUP_ROOT}/${name}`)),
   )
 }
 
 export function readOr(file: string, fallback: string): string {
-  try {
-    return readFileSync(file, 'utf8')
-  } catch {
-    // The kernel does not have this feature.
-    return fallback
-  }
+  return readKernelFile(file) ?? fallback
 }
 
 function keyValues(text: string): ReadonlyMap<string, string> {

@@ -10,7 +10,7 @@
 import type { Peers } from '../../shared/peer/index.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { readJson, type RemoteEngine } from '../../api/routes/remote-containers.ts'
-import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import { EssaimError, ignoreFailedRequest, messageOf, unlessNotFound } from '../../shared/base/errors.ts'
 import type { AuthConfig, DistributionInspect } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageLookup } from '../../api/routes/image-pinning.ts'
@@ -133,9 +133,10 @@ async function ofOtherManagers(
     const json: unknown = await readJson(reply.body)
     return reply.status === 200 ? (json as DistributionInspect) : undefined
   }
-  const answers = await peers
-    .askEach(ask, { onlyManagers: true, signal: caller, timeoutMs: MANAGERS_TIMEOUT_MS })
-    .catch(() => [])
+  const answers =
+    (await peers
+      .askEach(ask, { onlyManagers: true, signal: caller, timeoutMs: MANAGERS_TIMEOUT_MS })
+      .catch(ignoreFailedRequest)) ?? []
   const [first, ...others] = answers.flatMap(({ reply }) => reply ?? [])
   if (first === undefined) return await findReleased?.(name, caller)
   return others.every(({ Descriptor }) => Descriptor.digest === first.Descriptor.digest) ? first : undefined
@@ -146,12 +147,7 @@ function timeoutFor({ repoDigests }: ResolvedImage): AbortSignal {
 }
 
 function localImage(images: RegistryImages, reference: string): ResolvedImage | undefined {
-  try {
-    return images.resolve(reference)
-  } catch {
-    // This node does not have the image.
-    return undefined
-  }
+  return unlessNotFound(() => images.resolve(reference))
 }
 
 function isPulled({ repoDigests }: ResolvedImage, name: string): boolean {

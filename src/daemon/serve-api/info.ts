@@ -1,5 +1,5 @@
 /** Builds the responses of `GET /info` and `GET /version`. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { randomUUID } from 'node:crypto'
@@ -10,6 +10,7 @@ import { LOG_DRIVERS } from '../../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../../shared/api-types/system.ts'
 import { CLUSTER_HEADER, MANAGERS_HEADER } from '../../shared/api-types/system.ts'
 import { type Configuration } from '../config/configuration.ts'
+import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import { withoutCredentials } from '../../shared/base/urls.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
 import { readWithSpare, writeWithSpareSync } from '../../shared/base/checked-file.ts'
@@ -293,7 +294,7 @@ export function findRuntimes(
   path = process.env['PATH'] ?? '',
 ): ReadonlyMap<string, string> {
   const found = ['crun', 'runc'].flatMap((name) => {
-    const folder = path.split(':').find((each) => existsSync(`${each}/${name}`))
+    const folder = path.split(':').find((each) => pathExists(`${each}/${name}`))
     return folder === undefined ? [] : [[name, `${folder}/${name}`] as const]
   })
   return new Map([...found, ...configured])
@@ -321,19 +322,14 @@ const UNKNOWN_BUILD: BuildFacts = { commit: 'unknown', builtAt: '' }
 
 /** Reads the commit and time of the build. `scripts/build.ts` writes them beside the bundles. */
 export function readBuildFacts(file: string): BuildFacts {
-  try {
-    const parsed: unknown = JSON.parse(readFileSync(file, 'utf8'))
-    return { ...UNKNOWN_BUILD, ...(parsed as Partial<BuildFacts>) }
-  } catch {
-    // The file does not exist: the sources run without a build.
-    return UNKNOWN_BUILD
-  }
+  // The file does not exist if the sources run without a build.
+  return { ...UNKNOWN_BUILD, ...readRecord(file, (text) => JSON.parse(text) as Partial<BuildFacts>).value }
 }
 
 /** Returns the engine's id. It is created once and kept in the data root. */
 export function engineId(dataRoot: string): string {
   const file = join(dataRoot, 'engine-id')
-  const known = readWithSpare(file)
+  const known = readWithSpare(file, (text) => /^\w/.test(text))
   if (known !== undefined) return known.trim()
   const id = randomUUID()
   writeWithSpareSync(file, id)

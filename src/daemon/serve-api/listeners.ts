@@ -1,5 +1,5 @@
 /** Opens the sockets of the Engine API: Unix sockets, TCP with or without TLS, and sockets passed by systemd. */
-import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, readFileSync, unlinkSync } from 'node:fs'
+import { chmodSync, chownSync, lstatSync, mkdirSync, readFileSync, unlinkSync } from 'node:fs'
 import { createServer as createHttpServer, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import { connect, type ListenOptions, type Socket } from 'node:net'
@@ -8,6 +8,7 @@ import { libc } from '../../shared/base/libc.ts'
 import type { ApiServer } from '../../api/server.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { TlsSettings } from '../config/configuration.ts'
 import { refuseOtherSites, refuseWebPages } from './web-pages.ts'
 
@@ -171,7 +172,7 @@ function passedFileDescriptors(): readonly number[] {
 /** Removes a socket file that an ended daemon left. @throws if another daemon answers on it */
 async function clearStaleSocket(path: string): Promise<void> {
   mkdirSync(dirname(path), { recursive: true, mode: 0o711 })
-  if (!existsSync(path)) return
+  if (!pathExists(path)) return
   if (!lstatSync(path).isSocket())
     throw failedPrecondition('socket-path', `cannot listen on ${path}: the file exists and is not a socket`)
   const answered = await new Promise<boolean>((resolve) => {

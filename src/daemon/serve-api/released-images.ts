@@ -2,6 +2,7 @@
  * Resolves the name of an image through the kept releases. Only the manager on which an image was loaded or built has its
  * name. Other nodes keep copies by digest, so the name must survive that manager.
  */
+import { ignoreFailedRequest } from '../../shared/base/errors.ts'
 import type { DistributionInspect } from '../../shared/api-types/images.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -38,8 +39,9 @@ export async function findReleasedImage(
     if (first === undefined || copies.some(({ isPulled }) => isPulled)) return undefined
     const Descriptor = { mediaType: MANIFEST_TYPE, digest: reference.split('@')[1] ?? '', size: 0 }
     return { Descriptor, Platforms: [{ architecture: first.architecture, os: first.os }] }
-  } catch {
+  } catch (error) {
     // This node is a worker, or the name is an id.
+    ignoreFailedRequest(error)
     return undefined
   }
 }

@@ -4,6 +4,7 @@
  */
 import { MountType, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
+import { ignoreFailedRequest } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 
@@ -23,7 +24,8 @@ export async function imagesOfServices(
     await untilAborted(swarm.manager.resumed(), signal)
     const { services } = await control.listServices({ filters: {} }, signal)
     return services.flatMap(({ spec, previousSpec }) => [...imagesOf(spec), ...imagesOf(previousSpec)])
-  } catch {
+  } catch (error) {
+    ignoreFailedRequest(error)
     return []
   }
 }

@@ -41,6 +41,7 @@ function nameAndVersion(line: string): string {
 }
 
 function firstLine(program: string): Promise<string> {
+  // eslint-disable-next-line essaim/no-discarded-errors -- only `docker version` shows the result
   return runProgram(program, ['--version'], { timeoutMs: TIMEOUT_MS }).then(
     ({ stdout, stderr }) => /.+/.exec(`${stdout}${stderr}`.trim())?.[0] ?? 'unknown',
     () => 'unknown',

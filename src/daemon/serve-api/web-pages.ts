@@ -5,11 +5,11 @@
  * `Origin` names the page. If the page's own domain was changed to resolve to this machine (DNS rebinding), `Host`
  * names that domain. A page cannot change either header. Docker's clients send no `Origin`.
  */
-import { readFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { permissionDenied } from '../../shared/base/errors.ts'
+import { readTextIfPresent } from '../../shared/base/read-state.ts'
 import { DOWNLOAD_HEADER } from '../../runtime/registry/index.ts'
 
 /** Domains in which nobody can register a name. Source: RFC 6761, RFC 6762, RFC 8375, and ICANN for `internal`. */
@@ -71,11 +71,9 @@ function namesOfMachine(): ReadonlySet<string> {
 
 /** Returns the words of each line, without comments. Empty if the file cannot be read. */
 function lines(file: string): readonly (readonly string[])[] {
-  try {
-    return readFileSync(file, 'utf8')
-      .split('\n')
-      .map((line) => line.replace(/#.*/, '').trim().split(/\s+/))
-  } catch {
-    return []
-  }
+  return (
+    readTextIfPresent(file)
+      ?.split('\n')
+      .map((line) => line.replace(/#.*/, '').trim().split(/\s+/)) ?? []
+  )
 }

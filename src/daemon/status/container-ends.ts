@@ -2,6 +2,7 @@
 import type { ContainerTrouble } from '../../../proto/gen/status.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { ignoreNotFound } from '../../shared/base/errors.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 
 /** As for tasks: so many ends within the window are a loop, until a run lasts twice as long as those before it. */
@@ -65,7 +66,7 @@ export class ContainerEnds {
     const last = ends[LOOP_ENDS - 1]
     // A server that goes to the background ends at once with 0. A longer run that succeeds is a periodic job.
     if (last === undefined || (last.exitCode === 0 && last.ranMs >= MIN_JOB_MS)) return false
-    const container = await this.#engine.inspect(last.containerId, { size: false }).catch(() => undefined)
+    const container = await this.#engine.inspect(last.containerId, { size: false }).catch(ignoreNotFound)
     // Only the restart policy raises the count, so restarts by hand are no loop.
     if (container === undefined || container.RestartCount < LOOP_ENDS - 1) return false
     const { Running, Restarting, StartedAt } = container.State

@@ -5,7 +5,7 @@ import type { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
 import type { Alerts } from '../../monitoring/alerts/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
-import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
 import { formatProblem } from '../../shared/problems/index.ts'
@@ -68,7 +68,7 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
     async warnings() {
       const request = { reports: [], undelivered: {} }
       const list = swarm.status().manager
-        ? await control.peekProblems(request, AbortSignal.timeout(INFO_TIMEOUT_MS)).catch(() => undefined)
+        ? await control.peekProblems(request, AbortSignal.timeout(INFO_TIMEOUT_MS)).catch(ignoreFailedRequest)
         : undefined
       const own = needs.networkProblems()
       const told = [`disk/${swarm.identity()?.nodeId ?? ''}`, own.length > 0 ? 'network' : '']
@@ -103,6 +103,7 @@ class ClusterStatus {
     }
     const limit = AbortSignal.any([signal, AbortSignal.timeout(LEADER_TIMEOUT_MS)])
     const request = { reports, undelivered }
+    // eslint-disable-next-line essaim/no-discarded-errors -- this manager's own response or error follows
     return control.getProblems(request, limit).catch(() => control.peekProblems(request, signal))
   }
 

@@ -1,5 +1,6 @@
 /** Collects what only the nodes themselves know: their free space, faults, and the traffic of their routes. */
 import type { NodeReport, StrayReport } from '../../../proto/gen/status.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
@@ -44,9 +45,10 @@ async function listStrays(engine: ReportSources['engine']): Promise<readonly Str
   for (const { Id, Labels, Mounts } of await engine.list({ all: false, size: false, filters: new Map() })) {
     const taskId = Labels['com.docker.swarm.task.id']
     if (taskId === undefined || Mounts.length === 0) continue
-    // The container may be removed meanwhile.
-    const stray = await engine.findStrayData(Id).catch(() => undefined)
-    if (stray) strays.push({ taskId, ...stray })
+    await bestEffort('look for data outside of volumes', async () => {
+      const stray = await engine.findStrayData(Id)
+      if (stray) strays.push({ taskId, ...stray })
+    })
   }
   return strays
 }

@@ -10,8 +10,9 @@ import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import type { AuditEntry } from '../../shared/api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRequest, RequestObserver, RequestOutcome } from '../../api/server.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { EssaimError, hasCode } from '../../shared/base/errors.ts'
+import { EssaimError, hasCode, ignoreFailedRequest } from '../../shared/base/errors.ts'
 import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
@@ -92,7 +93,9 @@ export class AuditLog {
    */
   async recordGitRelease({ stack, request, asAdmin }: GitRelease, create: () => Promise<void>): Promise<void> {
     if (!this.#needs.isEnabled()) return create()
-    const stored = await readStoredRights(this.#needs.control, RELEASE, stack).catch(() => ({ rights: [] }))
+    const stored = (await readStoredRights(this.#needs.control, RELEASE, stack).catch(ignoreFailedRequest)) ?? {
+      rights: [],
+    }
     const write = (Result: Facts['Result'], outcome: string): void => {
       const parts = [`commit ${request.Commit ?? ''}`]
       if (asAdmin) parts.push('admin rights')
@@ -138,9 +141,14 @@ export class AuditLog {
         isAdmitted = true
         // Clients name objects by their ids, which mean nothing after a removal.
         if (!isRecorded) return
-        const reading = readStoredRights(this.#needs.control, key, name).catch(() => undefined)
-        name = await this.#lookUp(key, name).catch(() => name)
-        stored = await reading
+        await Promise.all([
+          bestEffort('read the permissions of an audited object', async () => {
+            stored = await readStoredRights(this.#needs.control, key, name)
+          }),
+          bestEffort('look up the name of an audited object', async () => {
+            name = await this.#lookUp(key, name)
+          }),
+        ])
       },
       ended: (outcome) => {
         const isRefused = outcome.error instanceof EssaimError && REFUSALS.test(outcome.error.code)

@@ -6,6 +6,7 @@ import { hasRole, nameOf, refusal, roleOf } from '../../shared/access/index.ts'
 import { NAMES_HEADER } from '../../shared/api-types/system.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { isLong, type ApiRequest } from '../../api/server.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { resourceExhausted, unauthenticated, unavailable } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -104,7 +105,7 @@ export class Gate {
     if (directory.find(credential)?.isNew === true) {
       await control.useKey(caller)
       await directory.confirm()
-    } else if (this.#uses.take(credential.id)) control.useKey(caller).catch(() => undefined)
+    } else if (this.#uses.take(credential.id)) void bestEffort('record the use of a key', () => control.useKey(caller))
   }
 
   /** Closes the connections of requests that began with other rights than their user has now. */

@@ -33,6 +33,8 @@ import { isPlaceholder } from '../../shared/base/built-images.ts'
 import {
   conflict,
   EssaimError,
+  ignoreClass,
+  ignoreFailedRequest,
   invalidArgument,
   messageOf,
   notFound,
@@ -154,7 +156,7 @@ export class UserImages {
       const tagged = `${repository}:${tag ?? 'latest'}`
       // The registry may have a newer version of a pulled image.
       const shared = this.#resolver.hasPulled(tagged)
-        ? await this.#resolver.distribution(tagged, options).catch(() => undefined)
+        ? await this.#resolver.distribution(tagged, options).catch(ignoreFailedRequest)
         : await this.#resolver.onManagers(tagged, signal)
       if (fits(shared)) return { name, found: shared }
     } else judgeRegistry(user, FIELD, domain)
@@ -229,7 +231,7 @@ export class UserImages {
       await this.#images.remove(name, { force: false, prune: false }).then(
         () => deleted.push(Id),
         // The container of an ended task still has it. The next load tries again.
-        () => undefined,
+        ignoreClass('conflict', 'not-found'),
       )
     }
     return deleted

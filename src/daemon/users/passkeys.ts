@@ -13,7 +13,13 @@ import { Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import type { PasskeyRequest } from '../../shared/api-types/keys.ts'
 import { callerOf } from '../../api/routes/users.ts'
-import { failedPrecondition, invalidArgument, messageOf, unauthenticated } from '../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  invalidArgument,
+  messageOf,
+  unauthenticated,
+  unlessMalformed,
+} from '../../shared/base/errors.ts'
 import type { Caller } from '../../api/own-route.ts'
 import type { GateNeeds } from './gate.ts'
 
@@ -92,6 +98,7 @@ export class Passkeys {
     const expectedChallenge = (sent: string): boolean => (challengeMs = this.#readChallenge(sent, 'login')) > 0
     const options = { ...(await this.#describeSite()), response, credential, expectedChallenge }
     // The library's messages quote the request, and would reach the audit log.
+    // eslint-disable-next-line essaim/no-discarded-errors -- every error refuses the login
     const result = await verifyAuthenticationResponse(options).catch(() => undefined)
     if (result?.verified !== true) return refuse('the answer of the passkey is wrong or too old; try again')
     return { ...passkey, counter: result.authenticationInfo.newCounter, challengeMs }
@@ -138,11 +145,8 @@ export class Passkeys {
 }
 
 function parseResponse(text: string): object {
-  try {
-    if (text.length <= MAX_RESPONSE_CHARACTERS) return Object(JSON.parse(text)) as object
-  } catch {
-    // The error below says what is expected.
-  }
+  const response = text.length <= MAX_RESPONSE_CHARACTERS && unlessMalformed(() => Object(JSON.parse(text)) as object)
+  if (response) return response
   throw invalidArgument('bad-passkey', "the passkey must be the browser's PublicKeyCredential, as JSON text")
 }
 

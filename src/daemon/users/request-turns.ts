@@ -1,7 +1,7 @@
 /** Keeps the requests of one viewer or deployer from taking the memory and the processor time of essaimd. */
 import pLimit, { type LimitFunction } from 'p-limit'
 import type { Clock } from '../../shared/base/clock.ts'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { ProcessorShare } from '../../shared/base/processor-share.ts'
 
 /** A request or its answer can take some tens of megabytes. A browser sends six at once. */
@@ -39,7 +39,7 @@ export class RequestTurns {
       if (queue.running === 0) queue.charge = this.#share.meter(userId)
       queue.running += 1
       started.resolve(undefined)
-      await untilAborted(new Promise(() => undefined), ended).catch(() => undefined)
+      await whenSettled(untilAborted(new Promise(() => undefined), ended))
       queue.running -= 1
       queue.charge()
     }

@@ -5,7 +5,7 @@ import { backupRoutes } from '../../api/routes/backups.ts'
 import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../data/backup/index.ts'
 import { Workspace } from '../../data/backup/workspace.ts'
 import type { Timer } from '../../shared/base/clock.ts'
-import { unavailable } from '../../shared/base/errors.ts'
+import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -56,7 +56,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   const coordinatorOf = ({ settings }: BackupOverview): string =>
     settings?.target?.nodeId || (swarm.status().managerState?.leaderNodeId ?? '')
   const peek = async (signal: AbortSignal) =>
-    swarm.status().manager ? control.peekBackups({}, signal).catch(() => undefined) : undefined
+    swarm.status().manager ? control.peekBackups({}, signal).catch(ignoreFailedRequest) : undefined
   let timer: Timer | undefined
   const loop = new ReconcileLoop(
     { clock, logger },

@@ -2,7 +2,8 @@
 import { maintenanceRoutes } from '../../api/routes/maintenance.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
-import { unavailable } from '../../shared/base/errors.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
 import { createStartProbe, type StartProbeComponents } from '../../engine/start-probe.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
@@ -49,7 +50,7 @@ export function createMachinesPart(
   const loop = new TermLoop({ clock, logger }, swarm, { failed, periodMs: IDLE_PERIOD_MS, round })
   async function round(signal: AbortSignal): Promise<void> {
     // The call fails whenever the manager has no majority, so this is no warning.
-    const state = (await control.getCluster({ reference: '' }, signal).catch(() => undefined))?.maintenance?.state
+    const state = (await control.getCluster({ reference: '' }, signal).catch(ignoreFailedRequest))?.maintenance?.state
     if (!isOpen(state)) return
     await (await code()).coordinate({ clock, control, peers }, signal)
   }
@@ -74,7 +75,7 @@ export function createMachinesPart(
       nodeId,
       probeStart: probe,
       userNamespaceProblem: () => engine.userNamespaceProblem(),
-      wake: () => void peers.call(leaderId(), 'machine.wake', {}).catch(() => undefined),
+      wake: () => void bestEffort('wake the leader', () => peers.call(leaderId(), 'machine.wake', {})),
       receive: async (source) => (await machine()).receive(source),
       tryPort: async (...target) => (await code()).tryPort(...target),
     }),

@@ -1,10 +1,10 @@
 /** Connects src/stacks/images to the daemon. Its code is loaded when the node first takes part in a release. */
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
 import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import { OPTION_INTER_CONTAINER } from '../../overlay/plan/model.ts'
 import type { PeerLayer } from '../../shared/peer/index.ts'
@@ -59,7 +59,7 @@ export function createReleaseImagesPart(
     ))
   const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
-  const hasFiles = (): boolean => existsSync(join(dataRoot, 'build', 'files'))
+  const hasFiles = (): boolean => pathExists(join(dataRoot, 'build', 'files'))
   collection.register('uploads', { yieldOne: async () => hasFiles() && (await load()).store.yieldOne() })
   collection.register('build-caches', { yieldOne: async () => hasFiles() && (await load()).images.removeOldestStage() })
   const upload: Upload = async (tree, pack) => (await load()).trees.upload(tree, pack)

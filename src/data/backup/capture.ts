@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, deadlineExceeded, failedPrecondition } from '../../shared/base/errors.ts'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { formatDuration } from '../../shared/base/units.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import {
@@ -161,7 +161,7 @@ export async function whileUnchanged(
     })
   } finally {
     unsubscribe()
-    await working?.catch(() => undefined)
+    await whenSettled(working)
   }
   for (const volume of wanted) requireVolume(disk, volume)
 }

@@ -183,6 +183,7 @@ export class Coordinator {
 
   async #runInTurn(job: ActiveJob, signal: AbortSignal): Promise<JobErrors> {
     const { clock, wake } = this.#components
+    // eslint-disable-next-line essaim/no-discarded-errors -- it rejects only with the reason of a signal
     using turn = await this.#turns.take(job.plan, AbortSignal.any([signal, job.cancel.signal]), wake).catch(() => null)
     signal.throwIfAborted()
     // It was cancelled while it waited. Without a stored failure, it would be due again at once.

@@ -9,7 +9,7 @@ import type { DumpReader } from '../../../proto/gen/backup.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
+import { failedPrecondition, ignoreErrno } from '../../shared/base/errors.ts'
 import type { AttachedStreams, ContainerEngine, CreateOptions } from '../../engine/index.ts'
 import { killQuietly } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
@@ -70,7 +70,7 @@ async function startCommand(
 
 /** Also kills the shell's children, which could keep locks in the database. The runtime gives each command its own session. */
 async function killCommand(pid: number): Promise<void> {
-  const stat = await readFile(`/proc/${pid}/stat`, 'latin1').catch(() => '')
+  const stat = (await readFile(`/proc/${pid}/stat`, 'latin1').catch(ignoreErrno('ENOENT', 'ESRCH'))) ?? ''
   // The container chooses the name in the parentheses. State, parent and process group follow it. Source: proc(5).
   const group = Number(stat.slice(stat.lastIndexOf(')')).split(' ')[3])
   if (group > 1) killQuietly(-group)
@@ -123,6 +123,7 @@ export async function feedDump(
 
 /** Returns false if the command fails, or the container cannot run it. */
 export async function succeeds(engine: ContainerEngine, id: string, command: string, signal: AbortSignal) {
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error fails the probe
   try {
     await finished(Readable.from((await startCommand(engine, id, { role: 'probe', command }, signal)).stdout).resume())
     return true

@@ -5,6 +5,7 @@
 import { performServerHandshake, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import { duplexPair, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { hasCode, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
@@ -91,7 +92,8 @@ export class Gateway implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     for (const connection of this.#connections) connection.destroy()
     await this.#writes.run(async () => {
-      for (const lock of this.#locks) await this.#target.remove(this.#pathOf(lock)).catch(() => undefined)
+      for (const lock of this.#locks)
+        await bestEffort('remove a lock of the backup repository', () => this.#target.remove(this.#pathOf(lock)))
     })
   }
 

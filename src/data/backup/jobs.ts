@@ -233,6 +233,7 @@ async function isInRegistry(job: BackupJob, { reference, registryAuth }: Service
   if (reference.startsWith(BUILT_PREFIX)) return false
   if (offeredAtMs.has(reference)) return true
   const signal = AbortSignal.any([job.signal, AbortSignal.timeout(REGISTRY_TIMEOUT_MS)])
+  // eslint-disable-next-line essaim/no-discarded-errors -- in doubt, the image is backed up
   try {
     await images.distribution(reference, { auth: parseRegistryAuth(registryAuth), signal })
     offeredAtMs.set(reference, overview.nowMs)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { DumpReader } from '../../../proto/gen/backup.ts'
-import { failedPrecondition, hasClass, unavailable } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, ignoreNotFound, unavailable } from '../../shared/base/errors.ts'
 import type { StrayData } from '../../shared/base/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
@@ -65,7 +65,8 @@ export async function saveVolumes(
 async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
   for (const id of disk.find(name)?.referrers ?? []) {
     // The container may be removed meanwhile.
-    const container = await engine.inspect(id).catch(() => undefined)
+    const container = await engine.inspect(id).catch(ignoreNotFound)
+    // eslint-disable-next-line essaim/no-discarded-errors -- a missing warning must not fail the backup
     const stray = container?.State.Running ? await engine.findStrayData(id).catch(() => undefined) : undefined
     if (stray && container?.Mounts.some(({ Name, Destination }) => Name === name && Destination === stray.mount))
       return stray

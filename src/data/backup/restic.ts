@@ -7,6 +7,7 @@ import type { Duplex, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod/mini'
 import { dataLoss, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -143,7 +144,7 @@ export class Restic {
       for await (const text of stdout.setEncoding('utf8')) output = (output + String(text)).slice(-OUTPUT_LENGTH)
     }
     const reading = (read ?? keepEnd)(restic.stdout).catch((error: unknown) => stop.abort(error))
-    if (input) pipeline(stoppingOnError(input, stop), restic.stdin).catch(() => undefined)
+    if (input) void whenSettled(pipeline(stoppingOnError(input, stop), restic.stdin))
     else restic.stdin.end()
     try {
       await restic.ended

@@ -4,7 +4,7 @@ import type { Backup } from '../../../proto/gen/objects.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import type { RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { BUILT_PREFIX } from '../../shared/base/built-images.ts'
-import { messageOf, notFound } from '../../shared/base/errors.ts'
+import { messageOf, notFound, unlessNotFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import { findItem, repositoryOf } from './jobs.ts'
 import { IMAGES, TargetSession } from './session.ts'
@@ -78,9 +78,5 @@ async function maybeTag(images: Images, reference: string): Promise<void> {
 }
 
 function has(images: Images, reference: string): boolean {
-  try {
-    return images.resolve(reference).id !== ''
-  } catch {
-    return false
-  }
+  return unlessNotFound(() => images.resolve(reference)) !== undefined
 }

@@ -4,7 +4,7 @@ import { UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
 import { BackupTarget } from '../../../proto/gen/objects.ts'
 import type { BackupEnableReply, BackupEnableRequest, BackupTargetRequest } from '../../shared/api-types/backups.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
-import { failedPrecondition, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { failedPrecondition, ignoreFailedLookup, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { createRecoveryKey } from './keys.ts'
@@ -102,7 +102,9 @@ export async function locate(
   if (address.kind === 'folder')
     return { ...target, nodeId: nodeId(), onNode: (await isRemote(address.path)) ? '' : own }
   await checkReachable(address)
-  const addresses = (await lookup(address.host, { all: true }).catch(() => [])).map((found) => found.address)
+  const addresses = ((await lookup(address.host, { all: true }).catch(ignoreFailedLookup)) ?? []).map(
+    (found) => found.address,
+  )
   // Only this manager would find the same server at a loopback address.
   if (addresses.some((each) => /^(127\.|::1$)/.test(each))) return { ...target, nodeId: nodeId(), onNode: own }
   const node = nodes.find(({ status }) => addresses.includes(status?.address ?? ''))

@@ -1,6 +1,7 @@
 /** Temporary folders of backups and restores, on the disk of the volumes. */
 import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 
 export interface TemporaryFolder extends AsyncDisposable {
@@ -17,7 +18,7 @@ export class Workspace {
 
   /** Deletes what an earlier process has left, in the background. */
   clean(): void {
-    this.#cleaned = deleteTree(this.#root).catch(() => undefined)
+    this.#cleaned = bestEffort('delete the files of earlier backups', () => deleteTree(this.#root))
   }
 
   async createFolder(): Promise<TemporaryFolder> {

@@ -8,6 +8,7 @@ import { mayHang } from '../../runtime/file-jobs/index.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { SELF_UPGRADE_LABEL } from '../../shared/base/database-upgrades.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { listDataMounts, locateFolder } from '../../shared/service-spec/data-mounts.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
@@ -44,6 +45,7 @@ function withCheck(controller: TaskController, task: Task, components: GuardComp
     async prepare(signal) {
       await controller.prepare(signal)
       // A plugin may give its volume only after the old task has stopped. The start then checks it.
+      // eslint-disable-next-line essaim/no-discarded-errors -- `start` repeats the check, and throws
       const data = hasPassed ? undefined : await findData().catch(() => undefined)
       if (data === undefined) return
       await checkDatabase(components, { task, earlier, data }, signal)
@@ -107,7 +109,7 @@ function withReports(controller: TaskController, task: Task, components: GuardCo
     async wait(signal) {
       const ended = new AbortController()
       // It rejects only when its pause is aborted.
-      void keepReporting(components, task, ended.signal).catch(() => undefined)
+      void whenSettled(keepReporting(components, task, ended.signal))
       return await controller.wait(signal).finally(() => ended.abort())
     },
   }

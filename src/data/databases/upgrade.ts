@@ -9,7 +9,7 @@ import { readPostgresVersion, isWithin } from '../../runtime/file-jobs/index.ts'
 import { removeWhere, readTextInRoot } from '../../runtime/tree/index.ts'
 import { claimSpace, copyFolder, usedSpace, type ClusterDisk } from '../../runtime/volume/index.ts'
 import { sleep } from '../../shared/base/clock.ts'
-import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasCode, ignoreErrno } from '../../shared/base/errors.ts'
 import { locateFolder } from '../../shared/service-spec/data-mounts.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
 import { copyVolumes, toWanted, type CaptureComponents } from '../backup/capture.ts'
@@ -211,7 +211,12 @@ async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: 
   await prepareStaged(components, job, { ...upgrade, source: copy })
   await using old = await createTemporary(engine, toScriptContainer(upgrade.from, SERVE_OLD, { volume: copy, shared }))
   await engine.startContainer(old.id)
-  await untilReady(components, old.id, () => lstat(join(shared, READY_FILE)).then(Boolean, () => false), signal)
+  await untilReady(
+    components,
+    old.id,
+    () => lstat(join(shared, READY_FILE)).catch(ignoreErrno('ENOENT')).then(Boolean),
+    signal,
+  )
   await using fresh = await createTemporary(
     engine,
     toScriptContainer(upgrade.to, FILL_NEW, { volume: staged.path, shared }),

@@ -1,6 +1,7 @@
 /** Puts restore points and backups into one form. Pure. */
 import { PointKind, RestorePoint, type BackupRepository, type Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 
 export interface HistoryItem {
@@ -30,12 +31,10 @@ export const encodePoint = (point: RestorePoint): string =>
 /** Reads a point that a node has listed. The node may be hostile, so this returns undefined for anything unusual. */
 export function decodePoint(text: string, node: Pick<Volume, 'nodeId' | 'hostname'>): HistoryItem | undefined {
   if (text.length > MAX_ENCODED_LENGTH) return undefined
-  try {
-    return toPointItem({ ...RestorePoint.decode(Buffer.from(text, 'base64')), nodeId: node.nodeId }, node.hostname)
-  } catch {
-    // The bytes are no message, or its time is out of range.
-    return undefined
-  }
+  // The bytes may be no message, or its time may be out of range.
+  return unlessMalformed(() =>
+    toPointItem({ ...RestorePoint.decode(Buffer.from(text, 'base64')), nodeId: node.nodeId }, node.hostname),
+  )
 }
 
 function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undefined {

@@ -8,6 +8,7 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import { hasSameFiles } from '../../runtime/volume/index.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { conflict, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -91,7 +92,8 @@ export class OrderRun {
         this.#components.logger.info(facts, 'an order for a restore point fails')
         for (const volume of open) this.#answer(volume, { state: PointState.FAILED, ...explain(error) })
         // `end` tries again.
-        for (const volume of open) await this.#parts.capture.discard(volume).catch(() => undefined)
+        for (const volume of open)
+          await bestEffort('discard an incomplete restore point', () => this.#parts.capture.discard(volume))
       }
     })
   }

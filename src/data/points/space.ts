@@ -1,11 +1,11 @@
 /** Deletes restore points when space is short. retention.ts has the order and the limits. */
-import { readFileSync } from 'node:fs'
 import { PointKind } from '../../../proto/gen/objects.ts'
 import { usedSpace } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { ignoreErrno, resourceExhausted } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { readRecord } from '../../shared/base/read-state.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents, Space } from './contract.ts'
@@ -237,9 +237,5 @@ const sum = (sizes: readonly number[]): number => sizes.reduce((total, size) => 
 
 /** A missing or damaged file only ends an alert early. */
 function readLosses(file: string): readonly Loss[] {
-  try {
-    return (JSON.parse(readFileSync(file, 'utf8')) as Loss[]).map(({ atMs, what }) => ({ atMs, what }))
-  } catch {
-    return []
-  }
+  return readRecord(file, (text) => (JSON.parse(text) as Loss[]).map(({ atMs, what }) => ({ atMs, what }))).value ?? []
 }

@@ -1,8 +1,8 @@
 /** One list of all that this node can restore, and which of it is in use. */
-import { existsSync } from 'node:fs'
 import { PointKind, RestorePoint, Volume } from '../../../proto/gen/objects.ts'
 import type { KeptData } from '../../runtime/volume/index.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents } from './contract.ts'
 
@@ -40,11 +40,11 @@ export class PointStore {
 
   /** Leaves out snapshots whose pool is missing, or whose deletion was interrupted. */
   listRestorable(): readonly StoredPoint[] {
-    return this.list().filter(({ data }) => existsSync(data.path))
+    return this.list().filter(({ data }) => pathExists(data.path))
   }
 
   find(volumeId: string, id: string): StoredPoint | undefined {
-    return this.list().find((point) => point.volume.id === volumeId && point.id === id && existsSync(point.data.path))
+    return this.list().find((point) => point.volume.id === volumeId && point.id === id && pathExists(point.data.path))
   }
 
   /** Keeps a point from being deleted, until the result is disposed. @throws not-found `no-restore-point` */

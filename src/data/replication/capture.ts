@@ -1,5 +1,6 @@
 /** Takes snapshots of several volumes at one moment. */
 import { failedPrecondition } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
 import { hasNestedSubvolume } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
@@ -25,7 +26,7 @@ export async function takeTogether(
     else await whileFrozen([...new Set(volumes.flatMap(({ referrers }) => referrers))], () => (taking = takeAll()))
   } finally {
     // A freeze may end before its snapshots. The caller could not delete them yet, and would freeze the containers again.
-    await taking?.catch(() => undefined)
+    await whenSettled(taking)
   }
   refuseNested(volumes)
 }

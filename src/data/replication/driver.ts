@@ -1,8 +1,9 @@
 /** Keeps each replicated volume in a subvolume of the pool, and mounts it in the volume's folder while it is used. */
-import { chmodSync, existsSync } from 'node:fs'
+import { chmodSync } from 'node:fs'
 import type { Clock } from '../../shared/base/clock.ts'
 import { dataLoss, failedPrecondition } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { MS_BIND, MS_REMOUNT } from '../../runtime/layers/linux/syscalls.ts'
 import { isInMountTable } from '../../runtime/layers/overlay-mount.ts'
 import { mountPointOf, type VolumeDriver } from '../../runtime/volume/driver.ts'
@@ -39,7 +40,7 @@ export function createDriver(components: { pool: Pool; clock: Clock; isInCluster
       const target = mountPointOf(volume)
       if (isInMountTable(target)) return
       await pool.open()
-      if (!existsSync(source)) throw dataLoss('volume-missing', `the data of volume ${volume.name} is not in ${source}`)
+      if (!pathExists(source)) throw dataLoss('volume-missing', `the data of volume ${volume.name} is not in ${source}`)
       // With access times, each read would be a change that has to be sent.
       for (const flags of [MS_BIND, MS_BIND | MS_REMOUNT | MS_NOATIME])
         if (libc.mount(source, target, null, flags, null) !== 0) throw systemError('mount', target)

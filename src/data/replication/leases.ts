@@ -1,8 +1,8 @@
 /** Renews this node's leases, with the leader and with the copies. One call to each of them covers all volumes. */
-import { existsSync } from 'node:fs'
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { Fences } from './fences.ts'
@@ -125,7 +125,7 @@ export class Leases {
       // An owner that has lost its data stays silent, so that a copy takes over.
       owned: holdings
         .owned()
-        .filter((holding) => existsSync(holdings.findData(holding)?.path ?? ''))
+        .filter((holding) => pathExists(holdings.findData(holding)?.path ?? ''))
         .map(({ id, member, problem, fenceProblem }) => ({
           volumeId: id,
           problem: problem || fenceProblem || holdings.problem,

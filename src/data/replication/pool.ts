@@ -10,14 +10,16 @@
  * `<data-root>/pool.img` unless the data root is on btrfs. All blocks of that file are allocated, because btrfs does
  * not survive a full disk below it. The file grows with its content.
  */
-import { closeSync, existsSync, mkdirSync, openSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
+import { closeSync, mkdirSync, openSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
 import { rename, rm, writeFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { dirname, join } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { syncFolder } from '../../shared/base/durable-file.ts'
 import { dataLoss, failedPrecondition, resourceExhausted } from '../../shared/base/errors.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { BTRFS_MAGIC, deleteSubvolume, runDiskTool } from './btrfs.ts'
 
 const MIB = 1024 ** 2
@@ -55,7 +57,7 @@ export class Pool {
 
   /** Returns whether this node has ever used its pool. */
   get exists(): boolean {
-    return existsSync(this.#root)
+    return pathExists(this.#root)
   }
 
   /** Returns whether the machine has what the pool needs. `essaim system check` says what is missing. */
@@ -63,11 +65,11 @@ export class Pool {
     if (!isInstalled('btrfs') || !isInstalled('bwrap')) return false
     if (this.isOpen) return true
     const folder = dirname(this.#root)
-    if (existsSync(folder) && isBtrfs(folder)) return true
+    if (pathExists(folder) && isBtrfs(folder)) return true
     const hasKernel =
       readFileSync('/proc/filesystems', 'utf8').includes('\tbtrfs') ||
-      existsSync(`/lib/modules/${release()}/kernel/fs/btrfs`)
-    return this.#image !== undefined && hasKernel && existsSync('/dev/loop-control')
+      pathExists(`/lib/modules/${release()}/kernel/fs/btrfs`)
+    return this.#image !== undefined && hasKernel && pathExists('/dev/loop-control')
   }
 
   get isOpen(): boolean {
@@ -88,7 +90,7 @@ export class Pool {
     await this.#changes.run(async () => {
       if (this.isOpen) return
       if (this.#image !== undefined) await this.#mountImage(this.#image)
-      else if (!existsSync(dirname(this.#root)) || !isBtrfs(dirname(this.#root)))
+      else if (!pathExists(dirname(this.#root)) || !isBtrfs(dirname(this.#root)))
         throw failedPrecondition('no-btrfs', `--volume-pool ${dirname(this.#root)} is not a folder on btrfs`)
       for (const shelf of SHELVES) mkdirSync(this.path(shelf), { recursive: true, mode: 0o700 })
       for (const name of readdirSync(this.path('readers'))) await deleteSubvolume(this.path('readers', name))
@@ -102,7 +104,7 @@ export class Pool {
   }
 
   async #mountImage(image: string): Promise<void> {
-    if (!existsSync(image)) {
+    if (!pathExists(image)) {
       if (isBtrfs(this.exists ? this.#root : dirname(this.#root))) return
       // The mount point is made after the file. A new pool would be in the way when the user brings the old one back.
       if (this.exists)
@@ -117,7 +119,9 @@ export class Pool {
       // The loop device is released with the last mount.
       await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
       // Without it, all data is cached twice. Some file systems do not support it.
-      await runDiskTool('losetup', '--direct-io=on', await this.#device()).catch(() => undefined)
+      await bestEffort('enable direct I/O for the pool', async () =>
+        runDiskTool('losetup', '--direct-io=on', await this.#device()),
+      )
     }
     // An earlier process may have ended while the file grew.
     await this.#useWholeImage()
@@ -147,7 +151,7 @@ export class Pool {
 
   /** The used part of the pool's file, which never shrinks; 0 if the pool has no such file. */
   get imageUsedBytes(): number {
-    if (!this.isOpen || this.#image === undefined || !existsSync(this.#image)) return 0
+    if (!this.isOpen || this.#image === undefined || !pathExists(this.#image)) return 0
     const { totalBytes, freeBytes } = measure(this.#root)
     return totalBytes - freeBytes
   }
@@ -159,7 +163,7 @@ export class Pool {
   /** The free space that the pool would have if it grew as far as the disk allows. */
   get roomBytes(): number {
     const image = this.#image
-    const growthBytes = image !== undefined && existsSync(image) ? measure(image).freeBytes - DISK_RESERVE_BYTES : 0
+    const growthBytes = image !== undefined && pathExists(image) ? measure(image).freeBytes - DISK_RESERVE_BYTES : 0
     return measure(this.#root).freeBytes + Math.max(0, growthBytes)
   }
 
@@ -211,7 +215,7 @@ export class Pool {
   /** Returns the number of added bytes, which is 0 if the disk has less than `leastBytes`. */
   async #grow(leastBytes: number, wantedBytes: number): Promise<number> {
     const image = this.#image
-    if (image === undefined || !existsSync(image)) return 0
+    if (image === undefined || !pathExists(image)) return 0
     const bytes = Math.floor(Math.min(wantedBytes, measure(image).freeBytes - DISK_RESERVE_BYTES) / MIB) * MIB
     if (bytes < Math.max(leastBytes, TIGHT_BYTES)) return 0
     await allocate(image, statSync(image).size + bytes)
@@ -221,7 +225,7 @@ export class Pool {
 }
 
 function isInstalled(program: string): boolean {
-  return (process.env['PATH'] ?? '').split(':').some((folder) => existsSync(join(folder, program)))
+  return (process.env['PATH'] ?? '').split(':').some((folder) => pathExists(join(folder, program)))
 }
 
 function isBtrfs(path: string): boolean {

@@ -8,7 +8,7 @@ import {
   resourceExhausted,
   EssaimError,
 } from '../../shared/base/errors.ts'
-import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import { KeyedQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { StreamContext, RequestOf } from '../../shared/peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
@@ -84,7 +84,7 @@ export class Receiver {
     }
     if (!context.signal.aborted) holding.problem = receipt.error
     // Unread data would make the kernel reset the connection, and the receipt could be lost.
-    await finished(socket.resume().end(JSON.stringify(receipt))).catch(() => undefined)
+    await whenSettled(finished(socket.resume().end(JSON.stringify(receipt))))
   }
 
   #admit(volumeId: string, snapshot: string, senderId: string): HeldVolume {

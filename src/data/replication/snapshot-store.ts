@@ -5,11 +5,13 @@
  * `btrfs receive` cannot reach it. Whatever else is among the snapshots is left by a crash or by a hostile sender.
  */
 import { spawn } from 'node:child_process'
-import { existsSync, lstatSync, mkdirSync, readdirSync } from 'node:fs'
+import { lstatSync, mkdirSync, readdirSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { syncFolder } from '../../shared/base/durable-file.ts'
 import { internalError, invalidArgument } from '../../shared/base/errors.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
+import { listIfPresent, pathExists } from '../../shared/base/read-state.ts'
 import { runConfined, withSysAdmin, WRITE_FILES } from '../../runtime/confined/index.ts'
 import {
   createSubvolume,
@@ -41,8 +43,8 @@ export class SnapshotStore {
     const known = this.#names.get(volumeId)
     if (known !== undefined) return known
     const marks = this.#pool.path('complete', volumeId)
-    const names = (existsSync(marks) ? readdirSync(marks) : [])
-      .filter((name) => isSnapshotName(name) && existsSync(this.path(volumeId, name)))
+    const names = listIfPresent(marks)
+      .filter((name) => isSnapshotName(name) && pathExists(this.path(volumeId, name)))
       .sort(compareSnapshots)
     this.#names.set(volumeId, names)
     return names
@@ -57,7 +59,7 @@ export class SnapshotStore {
     await this.#pool.open()
     // `btrfs receive` finds a parent by its path from the subvolume that it sees as its root.
     const folder = this.#pool.path('snapshots', volumeId)
-    if (!existsSync(folder)) await createSubvolume(folder)
+    if (!pathExists(folder)) await createSubvolume(folder)
     mkdirSync(this.#pool.path('complete', volumeId), { recursive: true })
     for (const name of readdirSync(folder))
       if (!this.list(volumeId).includes(name)) await deleteSubvolume(this.path(volumeId, name))
@@ -103,11 +105,13 @@ export class SnapshotStore {
     signal: AbortSignal,
   ): { data: Readable; ended: Promise<void> } {
     const from = parent === undefined ? [] : ['-p', this.path(volumeId, parent)]
-    const child = spawn('btrfs', ['--quiet', 'send', ...from, this.path(volumeId, snapshot)], {
-      stdio: ['ignore', 'pipe', 'pipe'],
-      signal,
-      killSignal: 'SIGKILL',
-    })
+    const child = guardSpawn(
+      spawn('btrfs', ['--quiet', 'send', ...from, this.path(volumeId, snapshot)], {
+        stdio: ['ignore', 'pipe', 'pipe'],
+        signal,
+        killSignal: 'SIGKILL',
+      }),
+    )
     let errorText = ''
     child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText = (errorText + text).slice(-ERROR_LENGTH)))
     const ended = new Promise<void>((resolve, reject) => {

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Allowance } from '../../shared/base/allowance.ts'
-import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { EssaimError, invalidArgument, messageOf, unlessMalformed } from '../../shared/base/errors.ts'
 import { allOrNone } from '../../shared/base/lifecycle.ts'
 import type { AuthConfig, OciPlatform } from '../../shared/api-types/images.ts'
 import {
@@ -168,7 +169,8 @@ class Build {
   }
 
   close(): void {
-    for (const tree of this.#trees.values()) void tree.then((opened) => opened.close()).catch(() => undefined)
+    for (const tree of this.#trees.values())
+      void bestEffort('close the files of an image', () => tree.then((opened) => opened.close()))
     this.#trees.clear()
   }
 
@@ -349,12 +351,8 @@ async function credentialsFor(
   credentials: BuildRequest['credentials'],
   signal: AbortSignal,
 ): Promise<AuthConfig> {
-  let domain: string
-  try {
-    domain = parseReference(image).domain
-  } catch {
-    // An image id has no registry. An invalid name is refused later.
-    return {}
-  }
+  const domain = unlessMalformed(() => parseReference(image).domain)
+  // An image id has no registry. An invalid name is refused later.
+  if (domain === undefined) return {}
   return await credentials(domain, signal)
 }

@@ -9,25 +9,18 @@
  * use, synced in the background, and dropped if it is still marked after a boot. A context's owner checks it itself.
  */
 import { createHash } from 'node:crypto'
-import {
-  chmodSync,
-  chownSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  writeFileSync,
-} from 'node:fs'
+import { chmodSync, chownSync, mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { BuildCacheRecord } from '../../shared/api-types/system.ts'
 import { syncFilesystem, treeSize } from '../../runtime/layers/index.ts'
 import { currentBootId } from '../../shared/base/process-identity.ts'
+import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
 
@@ -112,7 +105,7 @@ export class CacheFolders {
     this.#syncTimer?.clear()
     this.#syncTimer = this.#clock.after(SYNC_AFTER_MS, () => {
       // After a failure, the folders stay marked.
-      this.#syncing = this.#syncing?.then(() => this.#sync()).catch(() => undefined)
+      this.#syncing = this.#syncing?.then(() => bestEffort('sync the build caches', () => this.#sync()))
     })
   }
 
@@ -233,7 +226,7 @@ export class CacheFolders {
 
   async #remove(name: string): Promise<void> {
     // Another call may have removed it.
-    if (!existsSync(join(this.#root, name))) return
+    if (!pathExists(join(this.#root, name))) return
     // Rename first, so that a build that asks for this folder gets a new one.
     const away = join(this.#root, `${newLocalId()}${REMOVING_SUFFIX}`)
     renameSync(join(this.#root, name), away)
@@ -265,11 +258,7 @@ export class CacheFolders {
   }
 
   #facts(name: string): CacheFacts | undefined {
-    try {
-      return JSON.parse(readFileSync(join(this.#root, name, 'cache.json'), 'utf8')) as CacheFacts
-    } catch {
-      return undefined
-    }
+    return readRecord(join(this.#root, name, 'cache.json'), (text) => JSON.parse(text) as CacheFacts).value
   }
 
   async records(): Promise<readonly BuildCacheRecord[]> {

@@ -4,7 +4,13 @@ import { chmod, copyFile, mkdtemp, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { invalidArgument, notImplemented, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import {
+  invalidArgument,
+  notImplemented,
+  resourceExhausted,
+  systemErrorCode,
+  unlessMalformed,
+} from '../../shared/base/errors.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { extract, resolveWithin } from '../../runtime/layers/index.ts'
 import { readTextInRoot, removeWhere, sealTree } from '../../runtime/tree/index.ts'
@@ -173,13 +179,9 @@ export class ContextFolders {
 /** Returns the last part of an address's path, or undefined if it cannot be a file name. */
 export function fileNameOf(url: string): string | undefined {
   const path = URL.parse(url)?.pathname ?? ''
-  try {
-    const name = basename(decodeURIComponent(path))
-    return ['', '.', '..'].includes(name) || name.includes('\0') ? undefined : name
-  } catch {
-    // An invalid escape sequence is kept as it is.
-    return basename(path)
-  }
+  // An invalid escape sequence is kept as it is.
+  const name = basename(unlessMalformed(() => decodeURIComponent(path)) ?? path)
+  return ['', '.', '..'].includes(name) || name.includes('\0') ? undefined : name
 }
 
 function unpack(archive: Readable, folder: string, signal: AbortSignal): Promise<void> {

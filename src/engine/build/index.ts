@@ -11,6 +11,7 @@
 import { mkdirSync } from 'node:fs'
 import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
@@ -124,7 +125,7 @@ class ImageBuilder implements Builder {
 
   /** Removes the folder of a build. If that fails, the next start removes it. */
   async #remove(scratch: string): Promise<void> {
-    await deleteTree(scratch).catch(() => undefined)
+    await bestEffort('delete the files of a build', () => deleteTree(scratch))
   }
 
   open(imageId: string): Promise<ImageTree> {

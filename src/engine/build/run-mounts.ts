@@ -169,6 +169,7 @@ async function serveAgent(
     }
     open.add(end)
     socket.on('error', end).once('close', end)
+    // eslint-disable-next-line essaim/no-discarded-errors -- every error closes the connection
     agent(socket, gone.signal).catch(end)
   })
   server.maxConnections = MAX_CONNECTIONS

@@ -1,7 +1,7 @@
 /** Refuses volumes in folders that the OCI runtime uses while it creates a container. */
 import { closeSync, constants, readlinkSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/index.ts'
 
 const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
@@ -52,12 +52,8 @@ export function resolveInRoot(root: string, path: string, linksLeft = MAX_LINKS)
 
 /** Returns the target of a dangling link. Undefined if there is no link at the path. */
 function danglingTarget(rootFd: number, path: string): string | undefined {
-  let fd: number
-  try {
-    fd = openInRoot(rootFd, path, OPEN_PATH | constants.O_NOFOLLOW)
-  } catch {
-    return undefined
-  }
+  const fd = unlessErrno(['ENOENT'], () => openInRoot(rootFd, path, OPEN_PATH | constants.O_NOFOLLOW))
+  if (fd === undefined) return undefined
   try {
     const [root, own] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
     const target = readLink(fd).toString()

@@ -3,7 +3,7 @@ import { open, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
 import { writeDurably } from '../../shared/base/durable-file.ts'
-import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { messageOf, systemErrorCode, unlessMalformed } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 
 /** Beyond this number, the paths that were used longest ago are forgotten. They take about 1 MB. */
@@ -107,11 +107,7 @@ const formatLines = (entries: readonly Entry[]): string => entries.map((entry) =
 
 /** Returns nothing for a damaged line, such as an interrupted write leaves. */
 function parseLine(line: string): readonly Entry[] {
-  try {
-    const [access, path, removedMs] = JSON.parse(line) as readonly unknown[]
-    const isEntry = (access === 'rw' || access === 'ro') && typeof path === 'string' && typeof removedMs === 'number'
-    return isEntry ? [[access, path, removedMs]] : []
-  } catch {
-    return []
-  }
+  const [access, path, removedMs] = unlessMalformed(() => [...(JSON.parse(line) as readonly unknown[])]) ?? []
+  const isEntry = (access === 'rw' || access === 'ro') && typeof path === 'string' && typeof removedMs === 'number'
+  return isEntry ? [[access, path, removedMs]] : []
 }

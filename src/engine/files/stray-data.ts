@@ -6,6 +6,7 @@
 import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
+import { ignoreErrno } from '../../shared/base/errors.ts'
 import type { StrayData } from '../../shared/base/volume-notices.ts'
 import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { entriesBelow, openSealed, toText } from '../../runtime/tree/index.ts'
@@ -46,7 +47,7 @@ async function findWrittenAround({ mounts, facts }: Container): Promise<StrayDat
       (each) => each.rw && each.anonymous !== true && each.kind !== 'tmpfs' && isWithin(each.destination, path),
     )
     if (anonymous !== true || driver !== 'local' || inner === undefined) continue
-    const file = await findWrittenFile(source, createdMs).catch(() => undefined)
+    const file = await findWrittenFile(source, createdMs).catch(ignoreErrno('ENOENT'))
     if (file !== undefined) return { path, mount: inner.destination, file: posix.join(path, file) }
   }
   return undefined

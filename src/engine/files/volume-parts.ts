@@ -2,10 +2,11 @@
  * Bind-mounts a part of a volume or image (`subpath`), or of a host folder that containers can write to, below the exec
  * root. No container can change the paths there.
  */
-import { existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from 'node:fs'
+import { lstatSync, mkdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import { systemErrorCode } from '../../shared/base/errors.ts'
+import { listIfPresent } from '../../shared/base/read-state.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux/syscalls.ts'
@@ -77,5 +78,5 @@ function removeEmpty(path: string): void {
 }
 
 function namesIn(folder: string): readonly string[] {
-  return existsSync(folder) ? readdirSync(folder) : []
+  return listIfPresent(folder)
 }

@@ -2,8 +2,9 @@
 import { chmodSync, chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Volume } from '../../shared/api-types/volumes.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
+import { invalidArgument, permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
 import { OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
@@ -59,8 +60,9 @@ export async function abandonVolumes(
   releaseVolumes(volumes, containerId, mounts)
   for (const mount of mounts) {
     // A volume that another container uses by now is kept.
-    if (mount.anonymous && mount.name !== undefined)
-      await volumes.remove(mount.name, { force: true }).catch(() => undefined)
+    const { anonymous, name } = mount
+    if (anonymous && name !== undefined)
+      await bestEffort('remove an anonymous volume', () => volumes.remove(name, { force: true }))
   }
 }
 
@@ -247,7 +249,8 @@ export function mountMemory(folder: string, flags = MS_NOSUID | MS_NODEV | MS_NO
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   try {
     mountFilesystem('tmpfs', folder, 'tmpfs', flags, 'mode=0711,noswap')
-  } catch {
+  } catch (error) {
+    if (systemErrorCode(error) !== 'EINVAL') throw error
     mountFilesystem('ramfs', folder, 'ramfs', flags, 'mode=0711')
   }
 }

@@ -1,6 +1,6 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
 import { Duplex } from 'node:stream'
-import { conflict, EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { conflict, EssaimError, invalidArgument, messageOf, unlessMalformed } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { listLogFiles, logAttributes, maybeRotate, planLog, readLog, type LogPlan } from '../../runtime/log/index.ts'
@@ -65,11 +65,7 @@ export function toTaskLog(context: EngineContext, container: Container): TaskLog
 
 /** Returns undefined for options that only an earlier version accepted. Such a container must still be removable. */
 function findPlan({ Type, Config }: HostConfig['LogConfig']): LogPlan | undefined {
-  try {
-    return planLog(Type, Config ?? {})
-  } catch {
-    return undefined
-  }
+  return unlessMalformed(() => planLog(Type, Config ?? {}))
 }
 
 /** Offers a file of a task's log to `keepLog`, before it is deleted. */

@@ -1,7 +1,7 @@
 /** Finds out which database server a container runs: by its command and scripts, by its image, or by its processes. */
-import { readFileSync } from 'node:fs'
 import { relative, resolve } from 'node:path'
-import { hasClass } from '../../shared/base/errors.ts'
+import { hasClass, unlessErrno } from '../../shared/base/errors.ts'
+import { readKernelFile } from '../../shared/base/read-state.ts'
 import { isWithin, mayHang } from '../../runtime/file-jobs/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
@@ -134,7 +134,7 @@ function createScriptReader(launch: ContainerCommand, rootfs: string, mounts: re
 export function findRunningDatabase(context: EngineContext, container: Container): Database | undefined {
   const pids = context.cgroups.processes(cgroupOf(context, container)).slice(0, MAX_PROCESSES)
   // Unlike the command line, the name can be read while the process hangs.
-  const names = new Set(pids.map((pid) => attempt(() => readFileSync(`/proc/${pid}/comm`, 'utf8').trimEnd())))
+  const names = new Set(pids.map((pid) => readKernelFile(`/proc/${pid}/comm`)?.trimEnd()))
   // A process of Redis may be a cache or a sentinel.
   return DATABASES.find(
     ({ programs, mayHaveNoFiles }) =>
@@ -142,11 +142,7 @@ export function findRunningDatabase(context: EngineContext, container: Container
   )
 }
 
-/** Returns undefined if a path is too long, leads through a file, or is gone with its process. */
+/** Returns undefined if a path of the container is too long, is invalid, or leads through a file. */
 function attempt<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch {
-    return undefined
-  }
+  return unlessErrno(['ENOENT', 'ENOTDIR', 'ENAMETOOLONG', 'EINVAL', 'EACCES', 'EXDEV'], read)
 }

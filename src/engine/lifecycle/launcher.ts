@@ -1,8 +1,10 @@
 /** Launches one run of a container: mounts its files, creates its process with the OCI runtime, and starts it. */
-import { existsSync, mkdirSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
 import { giveStreams, identify, type CreatedProcess, type CreateRequest } from '../../runtime/container/index.ts'
 import type { Rootfs } from '../../runtime/layers/contract.ts'
@@ -55,7 +57,7 @@ export class ContainerLauncher {
     const { progress, facts } = container
     const runtime = this.#context.runtime(facts.hostConfig.Runtime)
     const bundle = bundleFolder(this.#context, container.id)
-    if (existsSync(bundle)) await rm(bundle, { recursive: true, force: true })
+    if (pathExists(bundle)) await rm(bundle, { recursive: true, force: true })
     mkdirSync(bundle, { recursive: true, mode: 0o700 })
     exits.discard(container.id)
     using mapping = await openMapping(this.#context, container)
@@ -67,7 +69,7 @@ export class ContainerLauncher {
     // Start with the network, which takes longest. The root file system is prepared meanwhile.
     const network = prepareNetwork(this.#context, container, remapping)
     // It may fail before it is awaited below, which would be an unhandled rejection.
-    network.catch(() => undefined)
+    void whenSettled(network)
     // If the start fails, wait for the network first: it cannot be released before it is complete.
     acquired.defer(async () => {
       await Promise.allSettled([network])

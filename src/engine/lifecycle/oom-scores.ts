@@ -8,6 +8,7 @@
  * While no container has a reservation, all keep the adjustment 0, as with Docker.
  */
 import { writeFileSync } from 'node:fs'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { machineMemory } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
@@ -56,11 +57,7 @@ export class OomScores {
     if (container.facts.hostConfig.OomScoreAdj !== 0) return
     const score = String(this.#scoreOf(container))
     for (const pid of this.#context.cgroups.processes(cgroupOf(this.#context, container))) {
-      try {
-        writeFileSync(`/proc/${pid}/oom_score_adj`, score)
-      } catch {
-        // The process has ended.
-      }
+      bestEffortSync('set the OOM score of a process', () => writeFileSync(`/proc/${pid}/oom_score_adj`, score))
     }
   }
 }

@@ -1,9 +1,10 @@
 /** Pauses and unpauses containers. All processes of a paused container are frozen. */
-import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin, sleep } from '../../shared/base/clock.ts'
 import { conflict, deadlineExceeded, internalError } from '../../shared/base/errors.ts'
 import { allOrNone, untilAborted } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
@@ -133,7 +134,7 @@ async function awaitExecStarts(context: EngineContext, containers: readonly Cont
 export function endFreeze(context: EngineContext, container: Container): void {
   container.thawed = undefined
   const marker = markerOf(context, container)
-  if (!existsSync(marker)) return
+  if (!pathExists(marker)) return
   const cgroup = cgroupOf(context, container)
   if (context.cgroups.isFrozen(cgroup)) context.cgroups.freeze(cgroup, false)
   rmSync(marker, { force: true })

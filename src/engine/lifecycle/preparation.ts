@@ -1,7 +1,8 @@
 /** Prepares what a run needs besides its mounts: the network, the host files, and the namespaces of other containers. */
-import { chownSync, copyFileSync, existsSync, linkSync } from 'node:fs'
+import { chownSync, copyFileSync, linkSync } from 'node:fs'
 import { join } from 'node:path'
 import { conflict, invalidArgument } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
 import type { SandboxState } from '../../overlay/contract.ts'
@@ -125,7 +126,7 @@ function shareHostFiles(context: EngineContext, container: Container, other: Con
   const before = hostFilePaths(bundleFolder(context, other.id))
   for (const key of ['hosts', 'hostname', 'resolvConf'] as const) {
     removeHostFile(to[key])
-    if (existsSync(from[key])) linkSync(from[key], to[key])
+    if (pathExists(from[key])) linkSync(from[key], to[key])
     else copyFileSync(before[key], to[key])
   }
 }

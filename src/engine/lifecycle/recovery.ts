@@ -175,7 +175,13 @@ async function resume(context: EngineContext, health: HealthMonitor, container: 
     if (mount.name === undefined) continue
     sources.set(
       mount.destination,
-      await context.options.volumes.mount(mount.name, container.id).catch(() => mount.source),
+      await context.options.volumes.mount(mount.name, container.id).catch((error: unknown) => {
+        context.options.logger.warn(
+          { container: container.id, error },
+          'cannot mount the volume of a running container',
+        )
+        return mount.source
+      }),
     )
   }
   container.sources = sources

@@ -1,9 +1,9 @@
 /** Releases the resources of a container's run: network, mounts, cgroups and the runtime's state. */
-import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { detach } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
@@ -38,7 +38,7 @@ export async function releaseRun(
   const removal = cgroups.remove(cgroupOf(context, container), options.clock)
   context.userNamespaces.release(id)
   const unmounted = options.snapshots.unmountRootfs(id)
-  if (container.memoryFiles.length > 0 || existsSync(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
+  if (container.memoryFiles.length > 0 || pathExists(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
   if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
   const forgotten = context.runtime(container.facts.hostConfig.Runtime).forget(id)
   const outcomes = await Promise.allSettled([

@@ -1,6 +1,6 @@
 /** Converts a container and its prepared resources to the input of the spec builder. */
-import { existsSync } from 'node:fs'
 import { failedPrecondition } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { OciIdMapping, OciNamespace, OciNamespaceType } from '../../runtime/oci/runtime-spec.ts'
 import { resolveUser, type PlannedMount, type SpecInput, type UlimitRequest } from '../../runtime/spec/index.ts'
 import { readAccounts, statInRoot, withRoot } from '../../runtime/tree/index.ts'
@@ -225,7 +225,7 @@ function hostFileMounts(prepared: Prepared, readOnly: boolean): readonly Planned
 
 /** @throws failed-precondition `no-init-program` */
 function initMount(configured: string | undefined): PlannedMount {
-  const program = configured ?? INIT_PROGRAMS.find((path) => existsSync(path))
+  const program = configured ?? INIT_PROGRAMS.find((path) => pathExists(path))
   if (program === undefined) {
     throw failedPrecondition('no-init-program', 'exec: "docker-init": executable file not found in $PATH', {
       hint: 'install the package tini, or set --init-path',

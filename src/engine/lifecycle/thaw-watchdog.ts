@@ -1,6 +1,7 @@
 /** Resumes frozen containers if essaimd cannot, because it was killed or hangs. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { guardSpawn } from '../../shared/base/program.ts'
 
 /** Waits for one byte. At the end of the input or of the time, it writes the value `$2` to the files after it. */
 const SCRIPT =
@@ -16,7 +17,7 @@ export async function startThawWatchdog(
   limitMs: number,
 ): Promise<Disposable> {
   const args = ['-c', SCRIPT, 'essaim-thaw', String(Math.ceil(limitMs / 1_000)), value, ...files]
-  const child = spawn('/bin/sh', args, { detached: true, stdio: ['pipe', 'ignore', 'ignore'] })
+  const child = guardSpawn(spawn('/bin/sh', args, { detached: true, stdio: ['pipe', 'ignore', 'ignore'] }))
   await once(child, 'spawn')
   // It has ended if the limit has passed.
   child.stdin.on('error', () => undefined)

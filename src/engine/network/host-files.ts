@@ -3,21 +3,11 @@
  * and bind-mounted into the container. They are not in the exec root, because that is in memory, and a container could
  * fill it by writing to them.
  */
-import {
-  closeSync,
-  constants,
-  existsSync,
-  ftruncateSync,
-  openSync,
-  readFileSync,
-  readSync,
-  rmSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs'
+import { closeSync, constants, ftruncateSync, openSync, readSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { pathExists, readTextIfPresent } from '../../shared/base/read-state.ts'
 import type { DnsOptions, SandboxState } from '../../overlay/contract.ts'
 import { endpointAddresses } from '../../overlay/index.ts'
 import { freeLater } from '../../runtime/tree/index.ts'
@@ -149,11 +139,7 @@ function extraLines({ options }: EngineContext, entry: string): readonly string[
 
 /** Returns '' for a file that the host does not have. */
 function fileOfHost(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
-  }
+  return readTextIfPresent(path) ?? ''
 }
 
 /** Returns resolv.conf for a container on the host's network: the host's file, with the user's settings. */
@@ -187,7 +173,7 @@ export function hostFilePaths(folder: string): HostFilePaths {
 
 /** Deletes a file of an earlier run, in which the container may have left gigabytes. */
 export function removeHostFile(path: string): void {
-  if (existsSync(path)) void freeLater(path, () => rmSync(path))
+  if (pathExists(path)) void freeLater(path, () => rmSync(path))
 }
 
 /**

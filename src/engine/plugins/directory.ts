@@ -1,8 +1,9 @@
 /** Finds managed plugins and socket plugins by name or capability. */
 import { join } from 'node:path'
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { hasCode, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { listIfPresent, pathExists } from '../../shared/base/read-state.ts'
 import { callPlugin, type Call, type PluginAddress } from './call.ts'
 import { flag, list, object, parseJson, text } from './shape.ts'
 
@@ -73,6 +74,7 @@ export class PluginDirectory {
 
   /** Looks for socket plugins. Those that fail the handshake are left out. */
   async scan(): Promise<void> {
+    // eslint-disable-next-line essaim/no-discarded-errors -- each use repeats the handshake, and reports its error
     const found = await Promise.all(socketPluginNames().map((name) => this.#socketPlugin(name).catch(() => [])))
     this.#socketPlugins = found.flat()
   }
@@ -129,7 +131,7 @@ interface PluginFile {
 }
 
 function socketPluginNames(): readonly string[] {
-  const entries = PLUGIN_FOLDERS.flatMap(({ folder }) => (existsSync(folder) ? readdirSync(folder) : []))
+  const entries = PLUGIN_FOLDERS.flatMap(({ folder }) => listIfPresent(folder))
   return [...new Set(entries.map((entry) => entry.replace(/\.(sock|spec|json)$/, '')))].filter(findPluginFile)
 }
 
@@ -137,7 +139,7 @@ function findPluginFile(name: string): PluginFile | undefined {
   if (!NAME.test(name)) return undefined
   const path = PLUGIN_FOLDERS.flatMap(({ folder, endings }) =>
     endings.flatMap((ending) => [join(folder, name + ending), join(folder, name, name + ending)]),
-  ).find(existsSync)
+  ).find(pathExists)
   return path === undefined
     ? undefined
     : { path, version: `${path} ${statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0}` }

@@ -1,5 +1,5 @@
 /** The protocol of volume plugins. Source: https://docs.docker.com/engine/extend/plugins_volume/. */
-import { failedPrecondition, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasCode, ignoreFailedRequest, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { ExternalVolume, VolumePlugins } from '../../runtime/volume/contract.ts'
 import { callPlugin, type Call } from './call.ts'
 import type { ActivePlugin, PluginDirectory } from './directory.ts'
@@ -79,6 +79,6 @@ async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVo
 /** Plugins need not implement this call. */
 async function fetchScope(plugin: ActivePlugin): Promise<ExternalVolume['scope']> {
   const reply = object({ Capabilities: object({ Scope: text }) })
-  const answer = await query(plugin, { method: 'VolumeDriver.Capabilities', reply }).catch(() => undefined)
+  const answer = await query(plugin, { method: 'VolumeDriver.Capabilities', reply }).catch(ignoreFailedRequest)
   return answer?.Capabilities.Scope.toLowerCase() === 'global' ? 'global' : 'local'
 }

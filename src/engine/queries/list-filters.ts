@@ -1,5 +1,5 @@
 /** Implements the filters of `docker ps` and `docker container prune`. */
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessNotFound } from '../../shared/base/errors.ts'
 import { matchesLabel } from '../../shared/base/label-filter.ts'
 import type { Container } from '../container.ts'
 import type { Filters } from '../contract.ts'
@@ -129,11 +129,7 @@ function matchesPort(port: number, protocol: string, wanted: string): boolean {
 }
 
 function imageIdOf(context: EngineContext, reference: string): string {
-  try {
-    return context.options.images.resolve(reference).id
-  } catch {
-    return ''
-  }
+  return unlessNotFound(() => context.options.images.resolve(reference).id) ?? ''
 }
 
 /** Sorts the containers for `docker ps -n`, newest first. */

@@ -1,6 +1,6 @@
 /** Lists containers, measures their size, and removes stopped ones. */
 import pLimit from 'p-limit'
-import { hasClass, invalidArgument } from '../../shared/base/errors.ts'
+import { hasClass, invalidArgument, unlessNotFound } from '../../shared/base/errors.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { matchesLabel } from '../../shared/base/label-filter.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
@@ -64,12 +64,8 @@ export class Listing {
   sizeOf(container: Container): Promise<{ readonly rw: number; readonly root: number }> {
     return this.#walks(async () => {
       const rw = await this.#context.options.snapshots.writableSize(container.id)
-      let layers = 0
-      try {
-        layers = this.#context.options.images.resolve(container.facts.imageId).size
-      } catch {
-        // The image was removed by force. Its layers still exist below the container, but their size is unknown.
-      }
+      // If the image was removed by force, its layers still exist below the container, but their size is unknown.
+      const layers = unlessNotFound(() => this.#context.options.images.resolve(container.facts.imageId).size) ?? 0
       return { rw, root: rw + layers }
     })
   }

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { EssaimError, internalError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
 import type { ContainerTop } from '../../shared/api-types/containers.ts'
 
 const PS_TIMEOUT_MS = 10_000
@@ -19,6 +20,7 @@ export async function listProcesses(pids: readonly number[], psArguments: string
     throw invalidArgument('bad-ps-arguments', `specifying "${psArguments}" is not allowed`)
   try {
     // With `-q`, ps reads only these pids. It refuses `-q` together with sorting or trees, so retry without it.
+    // eslint-disable-next-line essaim/no-discarded-errors -- the second attempt reports its error
     return await ps([...args, '-q', pids.join()], new Set(pids)).catch(() => ps(args, new Set(pids)))
   } catch (cause) {
     if (cause instanceof EssaimError) throw cause
@@ -28,7 +30,7 @@ export async function listProcesses(pids: readonly number[], psArguments: string
 
 /** Keeps only the lines of these processes, because other containers can make the output as long as they like. */
 async function ps(args: readonly string[], pids: ReadonlySet<number>): Promise<ContainerTop> {
-  const child = spawn('ps', args, { timeout: PS_TIMEOUT_MS, env: { ...process.env, COLUMNS: '4096' } })
+  const child = guardSpawn(spawn('ps', args, { timeout: PS_TIMEOUT_MS, env: { ...process.env, COLUMNS: '4096' } }))
   const rows: string[][] = []
   let titles: string[] | undefined
   let bytes = 0

@@ -6,14 +6,15 @@
  * Calls of `apply`, `tidy` and `remove` must not overlap.
  */
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
 import { request, type IncomingMessage } from 'node:http'
 import { connect, isIPv6 } from 'node:net'
 import { createSecureContext } from 'node:tls'
 import type { HttpCertificate, HttpChallenge, HttpListeners } from '../../../proto/gen/dispatcher.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { Route, Scheme } from '../../shared/http-routes/index.ts'
 import type { TrustedProxies } from './clients.ts'
 import { DASHBOARD_SOCKET, WEBHOOK_SOCKET } from './frontends.ts'
@@ -107,6 +108,7 @@ export class Haproxy {
 
   /** Returns whether a replaced process still has clients. */
   async hasEarlierConnections(): Promise<boolean> {
+    // eslint-disable-next-line essaim/no-discarded-errors -- a process that has exited cannot respond
     const counts = await Promise.all([...this.#replaced].map((process) => process.connections().catch(() => 0)))
     return counts.some((count) => count > 0)
   }
@@ -114,6 +116,7 @@ export class Haproxy {
   /** Frees unused resources. Returns true if `apply` is due: the process is lost, or a busy port is free now. */
   async tidy(): Promise<boolean> {
     for (const process of this.#replaced) {
+      // eslint-disable-next-line essaim/no-discarded-errors -- a failed request has already closed the connection
       if ((await process.connections().catch(() => 0)) > 0) continue
       process.disconnect()
       this.#replaced.delete(process)
@@ -152,11 +155,13 @@ export class Haproxy {
 
   /** Returns the load of the chosen routes. A route occurs once for each process. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
+    // eslint-disable-next-line essaim/no-discarded-errors -- only statistics are lost
     return (await Promise.all(this.#processes().map((process) => process.load(isChosen).catch(() => [])))).flat()
   }
 
   /** Returns the counters of the servers of the chosen routes. A server occurs once for each route and process. */
   async counters(isChosen: (route: Route) => boolean): Promise<readonly ServerCounters[]> {
+    // eslint-disable-next-line essaim/no-discarded-errors -- only statistics are lost
     return (await Promise.all(this.#processes().map((process) => process.counters(isChosen).catch(() => [])))).flat()
   }
 
@@ -189,7 +194,7 @@ export class Haproxy {
       const launch = await this.#launcher.start(layout)
       if ('adminSocket' in launch) {
         // Until the previous process has handled the launcher's signal, it gives new clients its old routes.
-        await this.#current?.untilStoppedAccepting().catch(() => undefined)
+        await bestEffort('wait for the previous proxy process', () => this.#current?.untilStoppedAccepting())
         if (this.#current !== undefined) this.#replaced.add(this.#current)
         logger.debug({ routes: layout.backends.size }, 'a new HAProxy process runs')
         this.#current = new HaproxyProcess(launch.adminSocket, layout, clock, listener)
@@ -226,7 +231,7 @@ export class Haproxy {
         dashboardDomain,
         proxyProtocolFrom: listeners.proxyProtocolFrom?.ranges,
         isLeaving,
-        hasIpv6: existsSync('/proc/net/if_inet6'),
+        hasIpv6: pathExists('/proc/net/if_inet6'),
       },
       routes: this.#quarantine.filter(routes.map((each) => ({ ...each, profile: toProfile(each.route) }))),
       certificates: new Map(files.filter(([file]) => file !== '')),

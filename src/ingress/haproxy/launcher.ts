@@ -7,13 +7,15 @@
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { failedPrecondition, unlessErrno } from '../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../shared/base/ids.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
 import type { Layout } from './layout.ts'
 import { isFree, listensOn } from './ports.ts'
@@ -97,6 +99,7 @@ export class Launcher {
     if (process === undefined) return
     const api = new RuntimeApi(this.path(`${process.name}.sock`), this.#clock, () => undefined)
     const late = this.#clock.after(SILENCE_LIMIT_MS, () => api.close())
+    // eslint-disable-next-line essaim/no-discarded-errors -- a new process replaces it immediately
     await api.ask('show info').catch(() => this.#kill([process]))
     late.clear()
     api.close()
@@ -111,7 +114,7 @@ export class Launcher {
 
   /** Ends all processes with their connections, and removes their files. */
   async removeAll(): Promise<void> {
-    if (!existsSync(this.#folder)) return
+    if (!pathExists(this.#folder)) return
     await this.#kill(this.#running())
     this.#replaced.clear()
     this.#memory.unmount(this.#folder)
@@ -119,7 +122,7 @@ export class Launcher {
   }
 
   async #prepareFolder(): Promise<void> {
-    if (existsSync(this.path(SELF_SIGNED_FILE))) return
+    if (pathExists(this.path(SELF_SIGNED_FILE))) return
     await this.removeAll()
     this.#memory.mount(this.#folder)
     // Only root may enter. The sockets accept the PROXY protocol, with which a local user could claim any client
@@ -191,11 +194,13 @@ const NO_SUCH_PROGRAM = 127
 async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): Promise<string | undefined> {
   const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/usr/bin:/bin` }
   // Its memory has the keys of all certificates.
-  const child = spawn('prlimit', [formatCoreLimit(), 'haproxy', ...args], {
-    cwd,
-    env,
-    stdio: ['ignore', 'ignore', 'pipe'],
-  })
+  const child = guardSpawn(
+    spawn('prlimit', [formatCoreLimit(), 'haproxy', ...args], {
+      cwd,
+      env,
+      stdio: ['ignore', 'ignore', 'pipe'],
+    }),
+  )
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => (errors = (errors + text).slice(0, ERROR_LIMIT)))
   const late = clock.after(START_TIMEOUT_MS, () => child.kill('SIGKILL'))

@@ -1,6 +1,7 @@
 /** Finds out who has a TCP port. */
 import { readdir, readlink } from 'node:fs/promises'
 import { createServer } from 'node:net'
+import { ignoreErrno } from '../../shared/base/errors.ts'
 import { listTcpListeners } from '../../shared/base/tcp-listeners.ts'
 
 export function isFree(port: number): Promise<boolean> {
@@ -15,7 +16,10 @@ export async function listensOn(pid: number, port: number): Promise<boolean> {
   const listeners = (await listTcpListeners(process.pid)).filter((each) => each.port === port)
   const sockets = listeners.map(({ inode }) => `socket:[${inode}]`)
   // The process may end, or close a file, at any moment.
-  for (const fd of await readdir(`/proc/${pid}/fd`).catch(() => []))
-    if (sockets.includes(await readlink(`/proc/${pid}/fd/${fd}`).catch(() => ''))) return true
+  for (const fd of (await readdir(`/proc/${pid}/fd`).catch(ignoreErrno('ENOENT', 'ESRCH', 'EACCES'))) ?? [])
+    if (
+      sockets.includes((await readlink(`/proc/${pid}/fd/${fd}`).catch(ignoreErrno('ENOENT', 'ESRCH', 'EACCES'))) ?? '')
+    )
+      return true
   return false
 }

@@ -2,7 +2,7 @@
 import { connect, type Socket } from 'node:net'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
-import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { SerialQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 
 /** A process that is silent for this long counts as lost, and is replaced. */
 const REPLY_TIMEOUT_MS = 15_000
@@ -30,7 +30,7 @@ export class RuntimeApi {
       onClose()
     })
     // Without the prompt, HAProxy closes the connection after one command. If this fails, so does the next command.
-    this.ask('prompt').catch(() => undefined)
+    void whenSettled(this.ask('prompt'))
   }
 
   get isOpen(): boolean {

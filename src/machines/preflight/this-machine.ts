@@ -1,9 +1,13 @@
 /** Implements `Machine` for the machine that this process runs on. */
-import { existsSync, readdirSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
+import { readdirSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { hasCode } from '../../shared/base/errors.ts'
+import { hasCode, unlessErrno } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { Machine } from './contract.ts'
+
+/** The errors of a file that does not exist, or that only root may read. */
+const HIDDEN = ['ENOENT', 'ENOTDIR', 'ESRCH', 'EACCES', 'EPERM']
 
 /** Loading a kernel module can take ten seconds on a busy machine that has just started. */
 const TIMEOUT_MS = 60_000
@@ -36,28 +40,15 @@ async function run(program: string, args: readonly string[]): Promise<Result> {
  * to another user.
  */
 function readLinks(folder: string): readonly string[] {
-  try {
-    return readdirSync(folder).flatMap((name) => {
-      try {
-        return [readlinkSync(`${folder}/${name}`)]
-      } catch {
-        return []
-      }
-    })
-  } catch {
-    return []
-  }
+  const names = unlessErrno(HIDDEN, () => readdirSync(folder)) ?? []
+  return names.flatMap((name) => unlessErrno([...HIDDEN, 'EINVAL'], () => readlinkSync(`${folder}/${name}`)) ?? [])
 }
 
 const firstLine = (text: string): string => text.trim().split('\n')[0] ?? ''
 
 export const thisMachine: Machine = {
   read(path) {
-    try {
-      return readFileSync(path, 'utf8')
-    } catch {
-      return undefined
-    }
+    return unlessErrno([...HIDDEN, 'EISDIR', 'EINVAL'], () => readFileSync(path, 'utf8'))
   },
   async attempt(script) {
     const { ok, stderr } = await run('unshare', [
@@ -89,7 +80,7 @@ export const thisMachine: Machine = {
   },
   freeBytes(folder) {
     let nearest = folder
-    while (!existsSync(nearest)) nearest = dirname(nearest)
+    while (!unlessErrno(HIDDEN, () => pathExists(nearest))) nearest = dirname(nearest)
     const { bavail, bsize } = statfsSync(nearest)
     return bavail * bsize
   },

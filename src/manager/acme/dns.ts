@@ -139,6 +139,7 @@ function resolverAt(server: string): Resolver {
 }
 
 /** A query that fails has no answers. */
+// eslint-disable-next-line essaim/no-discarded-errors -- the caller repeats the query
 const answers = <T>(query: Promise<T[]>, signal: AbortSignal): Promise<T[]> =>
   untilAborted(
     query.catch(() => []),

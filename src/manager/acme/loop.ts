@@ -1,5 +1,5 @@
 /** The leader's loop for certificates. It plans whenever the store changes or a step is due, and runs the steps. */
-import { sleep } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
@@ -85,7 +85,7 @@ class AcmeLoop extends RoundLoop {
       await applyStep({ ...this.#components, settings, signal }, step)
     } catch (error) {
       if (!signal.aborted) logger.warn({ ...step, error: messageOf(error) }, 'cannot store the state of a certificate')
-      await sleep(clock, UNRECORDED_FAILURE_MS, signal).catch(() => undefined)
+      await sleepUnlessAborted(clock, UNRECORDED_FAILURE_MS, signal)
     }
     this.#running.delete(step)
     this.wakeWithin(GATHER_MS)

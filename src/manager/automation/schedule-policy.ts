@@ -1,7 +1,7 @@
 /** Reads the labels `essaim.schedule*` and those of swarm-cronjob. docs/guides/schedules.md describes them. */
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { messageOf, unlessMalformed } from '../../shared/base/errors.ts'
 import { containerOf, isJobMode } from '../service-state.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
@@ -115,9 +115,9 @@ function cronTimes(name: string, expression: string, zone: string): Times {
 }
 
 function isTimeZone(timeZone: string): boolean {
-  try {
-    return timeZone === 'UTC' || new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone !== ''
-  } catch {
-    return false
-  }
+  return (
+    unlessMalformed(
+      () => timeZone === 'UTC' || new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone !== '',
+    ) ?? false
+  )
 }

@@ -5,7 +5,7 @@ import type { RemoveAccessRequest, RemovedAccess, UserCaller } from '../../../pr
 import type { Credential, StoredUser, StoredUser_Certificate as Certificate } from '../../../proto/gen/objects.ts'
 import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
-import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { signApiLeaf } from '../ca/authority.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
@@ -193,11 +193,7 @@ function addKey(view: WriteView, user: StoredUser, issued: Certificate, terms: C
 }
 
 function parsePublicKey(pem: string): Uint8Array {
-  try {
-    const key = createPublicKey(pem)
-    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1') return key.export({ type: 'spki', format: 'der' })
-  } catch {
-    // OpenSSL's message would not help.
-  }
+  const key = unlessMalformed(() => createPublicKey(pem))
+  if (key?.asymmetricKeyDetails?.namedCurve === 'prime256v1') return key.export({ type: 'spki', format: 'der' })
   throw badField('PublicKey', 'PublicKey must be an ECDSA P-256 key in PEM format')
 }

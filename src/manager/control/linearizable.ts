@@ -6,6 +6,7 @@
  * Raft node confirms all waiting reads in one round, so many reads cost as much as one.
  */
 import { hasCode } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { onlyReads } from '../../shared/peer/authorisation.ts'
 import type { CallContext, MountedService, UnaryHandler } from '../rpc/contract.ts'
 import { noLeader } from '../rpc/leader-proxy.ts'
@@ -26,7 +27,7 @@ export function linearizable(
     const handler = handlers[name] as UnaryHandler<unknown, unknown> | undefined
     if (handler === undefined || method.requestStream || method.responseStream || !onlyReads(method.path)) continue
     handlers[name] = async (request: unknown, call: CallContext) => {
-      if (call.allowsStale) await confirm(AbortSignal.timeout(STALE_AFTER_MS)).catch(() => undefined)
+      if (call.allowsStale) await whenSettled(confirm(AbortSignal.timeout(STALE_AFTER_MS)))
       else await confirmed(confirm, call.signal)
       return handler(request, call)
     }

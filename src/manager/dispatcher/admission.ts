@@ -1,5 +1,5 @@
 /** Delays an agent's session until this manager's copy of the store is recent enough to serve it. */
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { notFound, unavailable, type EssaimError } from '../../shared/base/errors.ts'
 import type { ReadView, Store } from '../store/contract.ts'
 import type { DispatcherComponents } from './contract.ts'
@@ -38,6 +38,7 @@ export async function untilConfirmed(
   gone: AbortSignal,
 ): Promise<boolean> {
   while (!gone.aborted) {
+    // eslint-disable-next-line essaim/no-discarded-errors -- the loop retries
     if (
       await readIndex(gone).then(
         () => true,
@@ -45,7 +46,7 @@ export async function untilConfirmed(
       )
     )
       return true
-    await sleep(clock, CONFIRM_RETRY_MS, gone).catch(() => undefined)
+    await sleepUnlessAborted(clock, CONFIRM_RETRY_MS, gone)
   }
   return false
 }
@@ -94,7 +95,9 @@ async function within(
   const signal = AbortSignal.any([gone, expired.signal])
   try {
     await Promise.race([
-      wait(signal).catch(() => Promise.reject(late)),
+      wait(signal).catch(() => {
+        throw late
+      }),
       new Promise<never>((_, reject) => signal.addEventListener('abort', () => reject(late), { once: true })),
     ])
   } finally {

@@ -2,7 +2,7 @@
 import type { Empty, HistoryEvents, HistoryEvents_Item } from '../../../proto/gen/control.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
@@ -62,7 +62,7 @@ export class HistoryRecorder implements LeaderLoop {
   readonly watch = async (_: Empty, sink: MessageSink<HistoryEvents>, { signal }: CallContext): Promise<void> => {
     while (!signal.aborted) {
       if (this.#waiting.length > 0) await sink.write({ items: this.#waiting.splice(0, ITEMS_PER_MESSAGE) })
-      else await untilAborted(this.#arrival.promise, signal).catch(() => undefined)
+      else await whenSettled(untilAborted(this.#arrival.promise, signal))
     }
   }
 

@@ -1,6 +1,7 @@
 /** What the tasks of one service version require of a node. All of them share one object. */
 import { PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
 import { requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import { parseConstraint, type Constraint } from '../constraint/index.ts'
 
 export interface Requirement {
@@ -97,9 +98,7 @@ export function toHeld({
  * accepted the spec.
  */
 function readConstraint(expression: string): Constraint {
-  try {
-    return parseConstraint(expression)
-  } catch {
-    return { key: expression, equal: true, value: '', text: expression }
-  }
+  return (
+    unlessMalformed(() => parseConstraint(expression)) ?? { key: expression, equal: true, value: '', text: expression }
+  )
 }

@@ -1,5 +1,6 @@
 /** Finds the groups of replicated volumes in the store. */
 import { NodeAvailability, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
@@ -157,9 +158,5 @@ function findObstacle(view: ReadView, volumes: readonly Volume[], tasks: readonl
 
 /** A node reports the options of the volumes that users create there, so they may be invalid. */
 function readOptions({ driver }: Volume): protocol.ReplicationOptions {
-  try {
-    return protocol.parseOptions(driver?.options ?? {})
-  } catch {
-    return protocol.parseOptions({ copies: '1' })
-  }
+  return unlessMalformed(() => protocol.parseOptions(driver?.options ?? {})) ?? protocol.parseOptions({ copies: '1' })
 }

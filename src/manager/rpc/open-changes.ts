@@ -7,7 +7,7 @@
  */
 import type { EventEmitter } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { LAST_ANSWER_MS } from './limits.ts'
 
 /**
@@ -28,7 +28,7 @@ export class OpenChanges {
 
   /** Resolves when the calls that are open now have ended, or after `LAST_ANSWER_MS`. */
   async ended(): Promise<void> {
-    await untilAborted(Promise.all(this.#ends), AbortSignal.timeout(LAST_ANSWER_MS)).catch(() => undefined)
+    await whenSettled(untilAborted(Promise.all(this.#ends), AbortSignal.timeout(LAST_ANSWER_MS)))
     for (let turn = 0; turn < TURNS_UNTIL_WRITTEN; turn++) await nextTurn()
   }
 }

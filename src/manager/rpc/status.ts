@@ -1,7 +1,7 @@
 /** Transfers errors over gRPC without loss: the class as the status code, and the rest in the trailing metadata. */
 import { Metadata, status as grpcStatus } from '@grpc/grpc-js'
 import type { ServiceError, StatusObject } from '@grpc/grpc-js'
-import { EssaimError, invalidArgument, messageOf, type ErrorClass } from '../../shared/base/errors.ts'
+import { EssaimError, invalidArgument, messageOf, unlessMalformed, type ErrorClass } from '../../shared/base/errors.ts'
 
 /** The message of grpc-js when it cannot decode a request. */
 const UNREADABLE = 'Error deserializing request'
@@ -105,12 +105,10 @@ function wireDetail(error: ServiceError): WireDetail | undefined {
   const metadata = error.metadata as Metadata | undefined
   const raw = metadata?.get(DETAIL_KEY)[0]
   if (!Buffer.isBuffer(raw)) return undefined
-  try {
+  return unlessMalformed(() => {
     const parsed: unknown = JSON.parse(raw.toString())
     return isWireDetail(parsed) ? parsed : undefined
-  } catch {
-    return undefined
-  }
+  })
 }
 
 function isWireDetail(value: unknown): value is WireDetail {

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { EVENT_STACK, type EngineEvent } from '../../shared/api-types/events.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { ignoreErrno, messageOf, unlessMalformed } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 
@@ -58,10 +58,10 @@ export class EventLog {
 
   async start(): Promise<void> {
     await this.#writes.run(async () => {
-      const names = await readdir(this.#folder).catch(() => [])
+      const names = (await readdir(this.#folder).catch(ignoreErrno('ENOENT', 'ENOTDIR'))) ?? []
       const numbers = names.flatMap((name) => /^(\d+)\.jsonl$/.exec(name)?.[1] ?? []).map(Number)
       for (const number of numbers.sort((a, b) => a - b)) {
-        const found = await stat(this.#path(number)).catch(() => undefined)
+        const found = await stat(this.#path(number)).catch(ignoreErrno('ENOENT'))
         if (found) this.#files = [...this.#files, { number, bytes: found.size, writtenAtMs: Infinity }]
       }
     })
@@ -146,14 +146,14 @@ function shorten(event: EngineEvent): EngineEvent {
 /** Returns no event for a damaged line. */
 function parseEvent(line: string): readonly EngineEvent[] {
   if (line === '') return []
-  try {
-    const { stack, ...event } = JSON.parse(line) as EngineEvent & { readonly stack?: string }
-    const isWhole = event.timeNano > 0 && event.Action.length > 0 && typeof event.Actor.ID === 'string'
-    if (!isWhole || typeof event.Actor.Attributes !== 'object') return []
-    return [{ ...event, ...(stack !== undefined && { [EVENT_STACK]: stack }) }]
-  } catch {
-    return []
-  }
+  return (
+    unlessMalformed(() => {
+      const { stack, ...event } = JSON.parse(line) as EngineEvent & { readonly stack?: string }
+      const isWhole = event.timeNano > 0 && event.Action.length > 0 && typeof event.Actor.ID === 'string'
+      if (!isWhole || typeof event.Actor.Attributes !== 'object') return []
+      return [{ ...event, ...(stack !== undefined && { [EVENT_STACK]: stack }) }]
+    }) ?? []
+  )
 }
 
 /** Merges by time. Within one millisecond, a container starts before an exec, and dies after it. */

@@ -1,10 +1,11 @@
 /** Stores this manager's records, and copies all records to the other managers. See index.ts. */
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { Peers, RequestOf } from '../../shared/peer/index.ts'
 import { MAX_RECORD_BYTES, type NewRecord, type HistoryStore, type RecordAnswer, type RecordQuery } from './contract.ts'
@@ -82,7 +83,7 @@ export class ManagerHistoryStore implements HistoryStore {
   async stop(): Promise<void> {
     await this.#saving.stop()
     await Promise.all(this.#copying.values().map((loop) => loop.stop()))
-    await this.#save().catch(() => undefined)
+    await bestEffort('save the history', () => this.#save())
     this.#isStopped = true
     await this.#database?.stop()
   }
@@ -114,7 +115,7 @@ export class ManagerHistoryStore implements HistoryStore {
 
   async query(query: RecordQuery): Promise<RecordAnswer> {
     // On a full disk, the older records can still be read.
-    await this.#save().catch(() => undefined)
+    await bestEffort('save the history', () => this.#save())
     try {
       return await this.#open().call('query', query)
     } catch (error) {
@@ -170,7 +171,7 @@ export class ManagerHistoryStore implements HistoryStore {
     const path = this.#path()
     if (path === undefined) this.#unsaved.length = 0
     if (clock.monotonicMs() >= this.#dueMs) await this.#save()
-    const isUsed = path !== undefined && existsSync(path)
+    const isUsed = path !== undefined && pathExists(path)
     this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
     if (path === undefined) await this.#database?.stop()
     else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {

@@ -3,6 +3,7 @@
  * messages.
  */
 import { decode, encode, type Answer, type DecodedPacket, type Packet } from 'dns-packet'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import { formatAddress, parseAddress } from '../../shared/ipam/cidr.ts'
 import { formatAddress6, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import type { NameTable } from './names.ts'
@@ -41,12 +42,10 @@ export function parseQuery(message: Buffer): DecodedPacket | undefined {
   if (message.length < HEADER_BYTES || message.length > QUERY_BYTES) return undefined
   // The header ends with the number of records in each of the four sections (RFC 1035, 4.1.1).
   if ([4, 6, 8, 10].reduce((sum, at) => sum + message.readUInt16BE(at), 0) > QUERY_RECORDS) return undefined
-  try {
+  return unlessMalformed(() => {
     const packet = decode(message)
     return packet.type === 'query' && (packet.questions?.length ?? 0) === 1 ? packet : undefined
-  } catch {
-    return undefined
-  }
+  })
 }
 
 /** Returns the answer from the node's own names, or 'forward' when upstream servers must be asked. */

@@ -10,12 +10,14 @@
  * killed before, the holder reads the end of its input and exits. No unknown process remains.
  */
 import { spawn } from 'node:child_process'
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Writable } from 'node:stream'
 import type { HeldSockets } from '../model/steps.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { identify, isAlive, type ProcessIdentity } from '../../shared/base/process-identity.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
+import { readRecord } from '../../shared/base/read-state.ts'
 import type { Kernel } from '../linux/kernel.ts'
 
 const SCRIPT = 'read written && exec sleep infinity </dev/null'
@@ -64,11 +66,7 @@ export class SocketHolder {
 
   /** Returns undefined for a missing or incomplete file. A holder exits by itself unless this file was written. */
   #storedIdentity(): ProcessIdentity | undefined {
-    try {
-      return JSON.parse(readFileSync(this.#file, 'utf8')) as ProcessIdentity
-    } catch {
-      return undefined
-    }
+    return readRecord(this.#file, (text) => JSON.parse(text) as ProcessIdentity).value
   }
 
   /**
@@ -92,12 +90,14 @@ export class SocketHolder {
 
   #start(queues: readonly number[]): void {
     const env = { PATH: process.env['PATH'], [HOLDER_MARK]: this.#o.directory }
-    const child = spawn('sh', ['-c', SCRIPT], {
-      stdio: ['pipe', 'ignore', 'ignore', ...queues],
-      detached: true,
-      env,
-      cwd: '/',
-    })
+    const child = guardSpawn(
+      spawn('sh', ['-c', SCRIPT], {
+        stdio: ['pipe', 'ignore', 'ignore', ...queues],
+        detached: true,
+        env,
+        cwd: '/',
+      }),
+    )
     child.unref()
     child.on('error', (error) => this.#o.logger.warn({ error }, 'cannot start the process that holds DNS sockets'))
     const input = child.stdin as Writable

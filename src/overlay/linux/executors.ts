@@ -1,5 +1,6 @@
 /** Executes steps as kernel calls, with one small function for each kind of step. */
 import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
@@ -263,9 +264,6 @@ export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
 }
 
 function attempt(namespaces: Namespaces, step: KernelStep): void {
-  try {
-    execute(namespaces, step)
-  } catch {
-    // Either there was nothing to undo, or the next audit repairs the rest.
-  }
+  // Either there was nothing to undo, or the next audit repairs the rest.
+  bestEffortSync('undo a change of the network', () => execute(namespaces, step))
 }

@@ -5,8 +5,9 @@
  * The chain is called at the end of FORWARD, right before the policy. Forwarded packets that an administrator,
  * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
  */
-import { readFileSync } from 'node:fs'
+import { hasCode, unlessErrno } from '../../shared/base/errors.ts'
 import { runProgramSync } from '../../shared/base/program.ts'
+import { readKernelFile } from '../../shared/base/read-state.ts'
 import { ALIAS_PREFIX } from '../model/names.ts'
 import type { ObservedLink } from '../model/links.ts'
 
@@ -79,7 +80,8 @@ function addRules(program: string | undefined, rules: readonly string[]): boolea
     const lines = ['*filter', `:${CHAIN} - [0:0]`, ...rules, ...(isCalled ? [] : [CALL]), 'COMMIT', '']
     run(`${program}-restore`, ['-w', String(WAIT_SECONDS), '--noflush'], lines.join('\n'))
     return true
-  } catch {
+  } catch (error) {
+    if (!hasCode(error, 'program-missing') && !hasCode(error, 'program-failed')) throw error
     return false
   }
 }
@@ -92,12 +94,17 @@ function legacyTablesThatDrop(): readonly string[] {
   return (['ip', 'ip6'] as const).flatMap((family) => {
     const table = `legacy ${family} filter`
     try {
-      if (!readFileSync(`/proc/thread-self/net/${family}_tables_names`, 'utf8').split('\n').includes('filter'))
+      if (
+        !unlessErrno(['EACCES'], () => readKernelFile(`/proc/thread-self/net/${family}_tables_names`))
+          ?.split('\n')
+          .includes('filter')
+      )
         return []
       return run(PROGRAMS[table] ?? '', ['-w', String(WAIT_SECONDS), '-S', 'FORWARD']).startsWith('-P FORWARD DROP')
         ? [table]
         : []
-    } catch {
+    } catch (error) {
+      if (!hasCode(error, 'program-missing') && !hasCode(error, 'program-failed')) throw error
       return []
     }
   })

@@ -1,5 +1,6 @@
 /** Sends steps from the main thread to the kernel thread. */
 import { Worker } from 'node:worker_threads'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { EssaimError, unavailable, type ErrorClass } from '../../shared/base/errors.ts'
 import type {
   Batch,
@@ -82,7 +83,7 @@ export class Kernel {
 
   async close(): Promise<void> {
     // Descriptors that libc has opened are not closed when the thread ends.
-    await this.#send([[{ do: 'close' }]], []).catch(() => undefined)
+    await bestEffort("close the kernel thread's sockets", () => this.#send([[{ do: 'close' }]], []))
     this.#ended = true
     await this.#worker.terminate()
   }

@@ -7,7 +7,7 @@
  */
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { libc } from '../../shared/base/libc.ts'
+import { abortProcess, libc } from '../../shared/base/libc.ts'
 import { HeldSocketQueues } from './held-sockets.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { check, CLONE_NEWNET, MNT_DETACH, MS_BIND } from './libc.ts'
@@ -41,6 +41,9 @@ const RETIRED_LIMIT = 256
  * checking the generation, and the next check reports the rules as changed.
  */
 const GENERATION_TRIES = 5
+
+/** setns(2) allocates memory, which can fail for a moment. */
+const RETURN_TRIES = 3
 
 /** Errors of kernels that do not know the table flags `persist` (Linux 6.9) or `owner` (Linux 5.12). */
 const UNKNOWN_FLAG: readonly string[] = ['EOPNOTSUPP', 'EINVAL']
@@ -131,8 +134,13 @@ export class Namespaces {
     try {
       return action()
     } finally {
-      if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
+      this.#returnToHost()
     }
+  }
+
+  #returnToHost(): void {
+    for (let tries = 0; tries < RETURN_TRIES; tries += 1) if (libc.setns(this.#host.fd, CLONE_NEWNET) === 0) return
+    abortProcess("cannot return to the host's network namespace")
   }
 
   route(path: string): RouteSocket {
@@ -218,7 +226,7 @@ export class Namespaces {
       runTransaction(socket, [planFresh(ruleset)])
       return describeTable(socket, FAMILY_NUMBERS[ruleset.family], ruleset.table).join('\n')
     } finally {
-      if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
+      this.#returnToHost()
     }
   }
 
@@ -262,7 +270,7 @@ export class Namespaces {
       try {
         pin('/proc/thread-self/ns/net')
       } finally {
-        if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
+        this.#returnToHost()
       }
     } catch (thrown) {
       rmSync(path, { force: true })

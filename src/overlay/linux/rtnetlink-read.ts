@@ -1,5 +1,5 @@
 /** Reads the links, addresses, routes and neighbours of a namespace over one rtnetlink socket (rtnetlink(7)). */
-import { existsSync } from 'node:fs'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { addressText, macText, NO_BYTES } from './addresses.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
 import type {
@@ -166,7 +166,7 @@ function neighbours(socket: NetlinkSocket, family: number): readonly ObservedNei
 }
 
 /** A kernel without IPv6 would return the IPv4 objects twice. */
-const FAMILIES = existsSync('/proc/sys/net/ipv6') ? [AF_INET, AF_INET6] : [AF_INET]
+const FAMILIES = pathExists('/proc/sys/net/ipv6') ? [AF_INET, AF_INET6] : [AF_INET]
 
 /** Returns the network objects of a namespace. Parts that `depth` does not include are empty. */
 export function observe(socket: NetlinkSocket, depth: ObservationDepth): Observation {

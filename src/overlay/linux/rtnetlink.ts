@@ -1,7 +1,7 @@
 /**
  * Changes links, addresses, routes, rules, neighbours and forwarding entries over one rtnetlink socket (rtnetlink(7)).
  */
-import { hasCode } from '../../shared/base/errors.ts'
+import { hasClass, hasCode } from '../../shared/base/errors.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
 import { MessageWriter, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, type NetlinkSocket } from './netlink.ts'
 import {
@@ -134,7 +134,8 @@ export class RouteSocket {
       this.#socket.query(withAcknowledgement(message), `look up ${name}`, (type, payload) => {
         if (type === RTM_NEWLINK) index = payload.readInt32LE(4)
       })
-    } catch {
+    } catch (error) {
+      if (!hasClass(error, 'not-found')) throw error
       return 0
     }
     this.#indexes.set(name, index)

@@ -4,7 +4,8 @@
  * Connections are counted only when the table is nearly full. nftables could count them all the time (`ct count`), but
  * it then reads a container's whole list for each new connection, and it ignores closed ones, which still use entries.
  */
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { CONNECTION, toAddressKey } from '../model/routing.ts'
 import { deleteFlow, visitFlows, type Flow } from './conntrack.ts'
 import type { NetlinkSocket } from './netlink.ts'
@@ -27,7 +28,7 @@ export function enlargeNeighbourTables(entries: number): void {
   for (const family of ['ipv4', 'ipv6'])
     for (const [name, wanted] of Object.entries({ gc_thresh3: entries, gc_thresh2: entries >> 1 })) {
       const path = `/proc/sys/net/${family}/neigh/default/${name}`
-      if (existsSync(path) && numberIn(path) < wanted) writeFileSync(path, String(wanted))
+      if (pathExists(path) && numberIn(path) < wanted) writeFileSync(path, String(wanted))
     }
 }
 

@@ -1,6 +1,7 @@
 /** Lists the files of the host that programs need in order to run. */
-import { existsSync, lstatSync, readlinkSync, statSync } from 'node:fs'
+import { lstatSync, readlinkSync, statSync } from 'node:fs'
 import { join } from 'node:path'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { SandboxMount } from './contract.ts'
 
 export const SYSTEM_PATH = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
@@ -12,11 +13,11 @@ const NETWORK_FILES = [
 ]
 
 export const isInstalled = (program: string): boolean =>
-  program.startsWith('/') || SYSTEM_PATH.some((folder) => existsSync(join(folder, program)))
+  program.startsWith('/') || SYSTEM_PATH.some((folder) => pathExists(join(folder, program)))
 
 /** Returns the options of bwrap that show programs and libraries. */
 export function listSystemOptions(): readonly string[] {
-  return SYSTEM_FOLDERS.filter((path) => existsSync(path)).flatMap((path) =>
+  return SYSTEM_FOLDERS.filter((path) => pathExists(path)).flatMap((path) =>
     lstatSync(path).isSymbolicLink() ? ['--symlink', readlinkSync(path), path] : ['--ro-bind', path, path],
   )
 }
@@ -32,7 +33,7 @@ function isBelow(path: string, folders: readonly string[]): boolean {
 }
 
 function toMounts(paths: readonly string[]): readonly SandboxMount[] {
-  const needed = paths.filter((path) => !isBelow(path, SYSTEM_FOLDERS) && existsSync(path))
+  const needed = paths.filter((path) => !isBelow(path, SYSTEM_FOLDERS) && pathExists(path))
   return needed.map((path) => ({ source: path, target: path }))
 }
 

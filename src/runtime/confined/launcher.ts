@@ -1,10 +1,11 @@
 /** Turns the description of a sandbox into a command line. Each program in it replaces itself with the next one. */
-import { closeSync, existsSync, readFileSync, writeSync } from 'node:fs'
+import { closeSync, readFileSync, writeSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { formatCoreLimit } from '../../shared/base/core-dumps.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
 import { readHardLimit } from '../../shared/base/own-limits.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { Owner } from '../tree/index.ts'
 import { WRITE_FILES, type SandboxSpec, type SandboxMount } from './contract.ts'
 import { listNetworkMounts, listSystemOptions, SYSTEM_PATH } from './host-files.ts'
@@ -113,7 +114,7 @@ function bwrapWithoutProfile(): readonly string[] {
 
 function planFilter({ rights }: SandboxSpec, descriptors: Descriptors): readonly string[] {
   const { arch } = process
-  if ((arch !== 'x64' && arch !== 'arm64') || !existsSync(SECCOMP_SETTINGS)) return []
+  if ((arch !== 'x64' && arch !== 'arm64') || !pathExists(SECCOMP_SETTINGS)) return []
   return ['--seccomp', descriptors.addContent(createFilter(arch, rights.kind === 'namespace'))]
 }
 

@@ -2,8 +2,9 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import type { Duplex, Readable, Writable } from 'node:stream'
 import { failedPrecondition, internalError } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
-import { runProgram, type ProgramResult, type RunProgramOptions } from '../../shared/base/program.ts'
+import { guardSpawn, runProgram, type ProgramResult, type RunProgramOptions } from '../../shared/base/program.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { SandboxSpec } from './contract.ts'
 import { isInstalled } from './host-files.ts'
@@ -41,18 +42,20 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
   checkInstalled(request)
   using launch = prepareSandbox(request)
   const third = request.socket === true ? 'pipe' : (request.socket ?? 'ignore')
-  const child = spawn(launch.program, launch.args, {
-    env: launch.env,
-    stdio: ['pipe', 'pipe', 'pipe', third, ...launch.descriptors],
-    // See `killGroup`.
-    detached: true,
-  })
+  const child = guardSpawn(
+    spawn(launch.program, launch.args, {
+      env: launch.env,
+      stdio: ['pipe', 'pipe', 'pipe', third, ...launch.descriptors],
+      // See `killGroup`.
+      detached: true,
+    }),
+  )
   const [stdin, stdout, stderr, socket] = child.stdio as unknown as [Writable, Readable, Readable, Duplex | null]
   // If the program stops reading, its exit has the real error.
   for (const stream of [stdin, socket]) stream?.on('error', () => undefined)
   const ended = awaitEnd(child, request)
   // The caller may await it only after other work.
-  ended.catch(() => undefined)
+  void whenSettled(ended)
   return { stdin, stdout, stderr, socket: socket ?? undefined, ended }
 }
 

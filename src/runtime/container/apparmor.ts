@@ -1,8 +1,9 @@
 /** Loads the AppArmor profile that confines containers. It has the same name as Docker's. */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { runProgramSync } from '../../shared/base/program.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { DEFAULT_APPARMOR_PROFILE } from '../spec/index.ts'
 
 /** Compiling the profile takes a tenth of a second. */
@@ -26,11 +27,11 @@ export function isOwnAppArmorProfile(): boolean {
  * @returns whether containers can be confined
  */
 export function loadAppArmorProfile(logger: Logger): boolean {
-  if (!existsSync(LOADED) || !readFileSync(ENABLED, 'utf8').startsWith('Y')) return false
+  if (!pathExists(LOADED) || !readFileSync(ENABLED, 'utf8').startsWith('Y')) return false
   if (readFileSync(LOADED, 'utf8').includes(`${DEFAULT_APPARMOR_PROFILE} (`)) return true
   try {
     runProgramSync('apparmor_parser', ['--add', '--skip-cache'], {
-      input: profileText(existsSync(`/etc/apparmor.d/${ABI}`)),
+      input: profileText(pathExists(`/etc/apparmor.d/${ABI}`)),
       env: { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin` },
       timeoutMs: LOAD_TIMEOUT_MS,
     })

@@ -4,7 +4,8 @@
  */
 import { closeSync, constants, openSync, readSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { systemErrorCode } from '../../shared/base/errors.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
+import { systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { connectSeqpacket } from './libc.ts'
 
@@ -42,7 +43,10 @@ class OutputSocket extends Socket {
   }
 
   override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
-    if (systemErrorCode(error) === 'ECONNRESET') for (const packet of packetsLeft(this.#fd)) this.emit('data', packet)
+    if (systemErrorCode(error) === 'ECONNRESET')
+      bestEffortSync("read a container's last output", () => {
+        for (const packet of packetsLeft(this.#fd)) this.emit('data', packet)
+      })
     super._destroy(error, done)
   }
 }
@@ -50,12 +54,7 @@ class OutputSocket extends Socket {
 function* packetsLeft(fd: number): Generator<Buffer> {
   for (;;) {
     const packet = Buffer.allocUnsafe(MAX_PACKET_BYTES + 1)
-    let length: number
-    try {
-      length = readSync(fd, packet)
-    } catch {
-      return
-    }
+    const length = unlessErrno(['EAGAIN', 'ECONNRESET'], () => readSync(fd, packet)) ?? 0
     if (length === 0) return
     yield packet.subarray(0, length)
   }

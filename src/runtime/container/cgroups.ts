@@ -6,12 +6,13 @@
  * annotation changes that. Therefore `adoptLeftControllers` mounts a version 1 hierarchy for each such controller, as
  * systemd does on hybrid machines.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { internalError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { internalError, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { killQuietly } from './children.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists, readKernelFile } from '../../shared/base/read-state.ts'
 import type { CgroupFeatures } from '../spec/resources.ts'
 import { freezerFiles, freezerState, type FreezerState } from './freezer.ts'
 import { mountFilesystem } from './libc.ts'
@@ -59,13 +60,13 @@ export class Cgroups {
     const controllers = new Set(this.#hierarchies.flatMap((each) => each.controllers))
     const has = (controller: string, file: string): boolean => {
       const folder = this.#folder(controller)
-      return folder !== undefined && existsSync(join(folder, file))
+      return folder !== undefined && pathExists(join(folder, file))
     }
     if (this.version === 2) {
       return {
         version: 2,
         controllers,
-        swapLimit: existsSync('/proc/swaps') && controllers.has('memory'),
+        swapLimit: pathExists('/proc/swaps') && controllers.has('memory'),
         blkioWeight: controllers.has('io') && this.#hasIoWeights(),
         realtime: false,
         kernelTcpMemory: false,
@@ -98,7 +99,7 @@ export class Cgroups {
     const root = this.#folder('io')
     if (root === undefined) return false
     return listChildren(root).some(
-      (child) => existsSync(join(root, child, 'io.weight')) || existsSync(join(root, child, 'io.bfq.weight')),
+      (child) => pathExists(join(root, child, 'io.weight')) || pathExists(join(root, child, 'io.bfq.weight')),
     )
   }
 
@@ -108,15 +109,12 @@ export class Cgroups {
     return this.#hierarchies.find((each) => each.controllers.includes(controller))?.mountPoint
   }
 
-  /** Returns the text of a cgroup's file, or undefined when it cannot be read. */
+  /** Returns the text of a cgroup's file, or undefined if it does not exist. @throws the system's error */
   read(controller: string, cgroup: string, file: string): string | undefined {
     const folder = this.path(controller, cgroup)
     if (folder === undefined) return undefined
-    try {
-      return readFileSync(join(folder, file), 'utf8')
-    } catch {
-      return undefined
-    }
+    // The kernel lists the files of features that are switched off, such as swap accounting.
+    return unlessErrno(['ENOTSUP'], () => readKernelFile(join(folder, file)))
   }
 
   /** Writes a cgroup's file. Does nothing without that controller. @throws the system's error */
@@ -167,12 +165,11 @@ export class Cgroups {
       // A new cpuset cgroup of version 1 has no processors and refuses processes.
       if (hierarchy.version === 1 && hierarchy.controllers.includes('cpuset')) continue
       const folder = join(hierarchy.mountPoint, cgroup)
-      try {
+      // In a container, a hierarchy may be read-only.
+      unlessErrno(['EROFS', 'EACCES', 'EPERM', 'ENOENT'], () => {
         mkdirSync(folder, { recursive: true })
         moves.push({ inside: join(hierarchy.mountPoint, path, 'cgroup.procs'), outside: join(folder, 'cgroup.procs') })
-      } catch {
-        continue
-      }
+      })
     }
     return moves
   }
@@ -318,14 +315,7 @@ function readHierarchies(mountinfo: string): readonly Hierarchy[] {
 }
 
 function controllersOfUnified(mountPoint: string): readonly string[] {
-  try {
-    return readFileSync(join(mountPoint, 'cgroup.controllers'), 'utf8')
-      .trim()
-      .split(/\s+/)
-      .filter((each) => each !== '')
-  } catch {
-    return []
-  }
+  return readKernelFile(join(mountPoint, 'cgroup.controllers'))?.match(/\S+/g) ?? []
 }
 
 function ownCgroups(text: string): ReadonlyMap<string, string> {
@@ -342,13 +332,8 @@ function ownCgroups(text: string): ReadonlyMap<string, string> {
 
 /** Returns the names of the direct child cgroups. */
 function listChildren(folder: string): readonly string[] {
-  try {
-    return readdirSync(folder, { withFileTypes: true })
-      .filter((entry) => entry.isDirectory())
-      .map((entry) => entry.name)
-  } catch {
-    return []
-  }
+  const entries = unlessErrno(['ENOENT', 'ENODEV'], () => readdirSync(folder, { withFileTypes: true })) ?? []
+  return entries.filter((entry) => entry.isDirectory()).map((entry) => entry.name)
 }
 
 function processesBelow(folder: string): readonly number[] {
@@ -358,14 +343,9 @@ function processesBelow(folder: string): readonly number[] {
 }
 
 function readProcs(file: string): readonly number[] {
-  try {
-    return readFileSync(file, 'utf8')
-      .split('\n')
-      .filter((line) => line !== '')
-      .map(Number)
-  } catch {
-    return []
-  }
+  // A threaded cgroup has no list of its own. Its parent lists its processes.
+  const text = unlessErrno(['ENOTSUP'], () => readKernelFile(file))
+  return text?.match(/\d+/g)?.map(Number) ?? []
 }
 
 /** Removes a cgroup and its children. Returns true when the folder is gone. */

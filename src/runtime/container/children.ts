@@ -1,5 +1,7 @@
 /** Reaps and kills the children that `spawnProcess` starts. Node does not know these processes. */
-import { readdirSync, readFileSync } from 'node:fs'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
+import { unlessErrno } from '../../shared/base/errors.ts'
+import { listIfPresent, readKernelFile } from '../../shared/base/read-state.ts'
 import { reap } from './libc.ts'
 
 /** Children that end within this time are reaped together, because each pass checks every living child. */
@@ -33,21 +35,12 @@ export function killDescendants(child: number): void {
 }
 
 function listDescendants(pid: number): readonly number[] {
-  try {
-    return readdirSync(`/proc/${pid}/task`)
-      .flatMap((thread) => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g) ?? [])
-      .flatMap((child) => [...listDescendants(Number(child)), Number(child)])
-  } catch {
-    // The process has ended.
-    return []
-  }
+  return listIfPresent(`/proc/${pid}/task`)
+    .flatMap((thread) => readKernelFile(`/proc/${pid}/task/${thread}/children`)?.match(/\d+/g) ?? [])
+    .flatMap((child) => [...listDescendants(Number(child)), Number(child)])
 }
 
 /** Sends SIGKILL to a process that may have ended. */
 export function killQuietly(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch {
-    return
-  }
+  bestEffortSync('kill a process', () => unlessErrno(['ESRCH'], () => process.kill(pid, 'SIGKILL')))
 }

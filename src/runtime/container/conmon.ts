@@ -11,7 +11,9 @@
  */
 import { chownSync, closeSync, openSync, readdirSync, readlinkSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { internalError, unlessErrno } from '../../shared/base/errors.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
+import { internalError, unlessErrno, unlessMalformed } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { OPEN_PATH, type Owner } from '../tree/index.ts'
 import { reapWhenEnded } from './children.ts'
 import { makePipe, spawnProcess } from './libc.ts'
@@ -74,7 +76,7 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
       closeSync(pipes.attach.writeEnd)
     }
   })
-  monitor.then(reapWhenEnded, () => undefined)
+  void whenSettled(monitor.then(reapWhenEnded))
   const started = readOutcome(sync.readEnd, monitor, request.onExecExit)
   if (!pipes) return { monitor, started, attachable: Promise.resolve(), release: () => undefined }
   // conmon waits twice: before it does anything, and before it runs the command. This ends the first wait.
@@ -108,11 +110,8 @@ function releaser(startFd: number): () => void {
   return () => {
     if (!open) return
     open = false
-    try {
-      writeSync(startFd, '0')
-    } catch {
-      // conmon has ended; `started` reports it.
-    }
+    // If conmon has exited, `started` reports it.
+    bestEffortSync('release conmon', () => unlessErrno(['EPIPE'], () => writeSync(startFd, '0')))
     closeSync(startFd)
   }
 }
@@ -180,11 +179,9 @@ function readOutcome(
 }
 
 function parseLine(line: string): SyncLine {
-  try {
-    return JSON.parse(line) as SyncLine
-  } catch {
-    // conmon escapes the runtime's message incompletely: some control characters make the JSON invalid.
-    const match = /"data": (-?\d+)(?:, "message": "([^]*)")?/.exec(line)
-    return match ? { data: Number(match[1]), message: match[2] ?? '' } : { data: -1, message: line }
-  }
+  const parsed = unlessMalformed(() => JSON.parse(line) as SyncLine)
+  if (parsed !== undefined) return parsed
+  // conmon escapes the runtime's message incompletely: some control characters make the JSON invalid.
+  const match = /"data": (-?\d+)(?:, "message": "([^]*)")?/.exec(line)
+  return match ? { data: Number(match[1]), message: match[2] ?? '' } : { data: -1, message: line }
 }

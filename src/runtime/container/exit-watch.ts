@@ -2,9 +2,11 @@
  * Detects that containers have exited. conmon writes each exit code to a file named after the container's id, and one
  * inotify watch covers the folder.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, unlinkSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { unlessErrno } from '../../shared/base/errors.ts'
 import { watchFolder } from '../../shared/base/folder-watch.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 
 const CONTAINER_ID = /^[0-9a-f]{64}$/
 
@@ -44,7 +46,7 @@ export class ExitWatch {
   /** Returns the exit code of a container that has ended; undefined when there is no exit file. */
   exitCode(containerId: string): number | undefined {
     const file = join(this.#folder, containerId)
-    if (!existsSync(file)) return undefined
+    if (!pathExists(file)) return undefined
     const code = Number.parseInt(readFileSync(file, 'utf8'), 10)
     return Number.isNaN(code) ? undefined : code
   }
@@ -54,12 +56,8 @@ export class ExitWatch {
     this.#seen.delete(containerId)
     const file = join(this.#folder, containerId)
     // Usually there is no file, and this check costs less than an exception.
-    if (!existsSync(file)) return
-    try {
-      unlinkSync(file)
-    } catch {
-      return
-    }
+    if (!pathExists(file)) return
+    unlessErrno(['ENOENT'], () => unlinkSync(file))
   }
 
   #check(containerId: string): void {

@@ -5,25 +5,16 @@
  * their state folder (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
  * the pipe is missing, it runs the runtime's own `start`.
  */
-import {
-  closeSync,
-  constants,
-  existsSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  unlinkSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs'
+import { closeSync, constants, openSync, readFileSync, statSync, unlinkSync, writeFileSync, writeSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
+import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode, internalError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { runProgram } from '../../shared/base/program.ts'
+import { listIfPresent, pathExists } from '../../shared/base/read-state.ts'
 import type { OciSpec } from '../oci/runtime-spec.ts'
 import { specJson } from '../spec/index.ts'
 import type { CgroupLeaving } from './cgroup-leaving.ts'
@@ -113,8 +104,12 @@ export class OciRuntime {
   /** Returns whether this is a runc that follows links while it creates mount points (CVE-2024-45310). */
   async makesMountPointsByPath(): Promise<boolean> {
     if (this.name !== 'runc' || this.#isFixedRunc) return false
-    // If the program does not run, `create` reports that.
-    const answer = await runProgram(this.#path, ['--version'], { timeoutMs: RUNTIME_TIMEOUT_MS }).catch(() => undefined)
+    // If the program is missing, `create` reports that.
+    const answer = await runProgram(this.#path, ['--version'], { timeoutMs: RUNTIME_TIMEOUT_MS }).catch(
+      (error: unknown) => {
+        if (!hasCode(error, 'program-missing')) throw error
+      },
+    )
     if (answer === undefined) return false
     this.#isFixedRunc = !RUNC_WITH_MOUNT_RACE.test(answer.stdout)
     return !this.#isFixedRunc
@@ -175,7 +170,7 @@ export class OciRuntime {
     })
     const started = this.#awaitStart(explained, launch.monitor, request.signal)
     // The caller may fail before it awaits `started`. This prevents an unhandled rejection.
-    started.catch(() => undefined)
+    void whenSettled(started)
     return { ...launch, started }
   }
 
@@ -203,9 +198,10 @@ export class OciRuntime {
 
   /** Kills conmon's descendants repeatedly until conmon reports a result, because it may start the runtime later. */
   #killLaunch(started: Promise<number>, monitor: number): void {
-    const timer = this.#clock.every(KILL_AGAIN_MS, () => killDescendants(monitor))
-    void started.then(killQuietly, () => undefined).finally(() => timer.clear())
-    killDescendants(monitor)
+    const kill = (): void => bestEffortSync('kill the OCI runtime', () => killDescendants(monitor))
+    const timer = this.#clock.every(KILL_AGAIN_MS, kill)
+    void whenSettled(started.then(killQuietly)).finally(() => timer.clear())
+    kill()
   }
 
   #commonArguments(id: string, bundle: string, pidFile: string): string[] {
@@ -234,7 +230,7 @@ export class OciRuntime {
   /** Lets the first process of a created container run. */
   async start(id: string): Promise<void> {
     const fifo = join(this.#stateRoot, id, 'exec.fifo')
-    if (!existsSync(fifo) || existsSync(this.#lateHooksMark(id))) {
+    if (!pathExists(fifo) || pathExists(this.#lateHooksMark(id))) {
       await this.#runtimeCommand('start', id)
       return
     }
@@ -255,19 +251,22 @@ export class OciRuntime {
   /** Deletes the runtime's state of a container whose processes have ended. The caller removes its cgroups. */
   async forget(id: string): Promise<void> {
     // The OCI specification says that the removal continues if a hook fails.
-    if (existsSync(this.#lateHooksMark(id))) await this.#runtimeCommand('delete', '--force', id).catch(() => undefined)
+    if (pathExists(this.#lateHooksMark(id)))
+      await bestEffort('run the poststop hooks of a container', () => this.#runtimeCommand('delete', '--force', id))
     await rm(join(this.#stateRoot, id), { recursive: true, force: true })
   }
 
   /** Returns the ids of all containers that the runtime has state for. */
   known(): readonly string[] {
-    return existsSync(this.#stateRoot) ? readdirSync(this.#stateRoot).filter((name) => !name.startsWith('.')) : []
+    return listIfPresent(this.#stateRoot).filter((name) => !name.startsWith('.'))
   }
 
   /** Removes what a failed create left behind. */
   async destroy(id: string): Promise<void> {
-    if (!existsSync(join(this.#stateRoot, id))) return
-    await this.#runtimeCommand('delete', '--force', id).catch(() => undefined)
+    if (!pathExists(join(this.#stateRoot, id))) return
+    await bestEffort("delete a container's state in the OCI runtime", () =>
+      this.#runtimeCommand('delete', '--force', id),
+    )
     await this.forget(id)
   }
 
@@ -294,7 +293,7 @@ function requireOwnRoot(pid: number, rootfs: string): void {
 
 /** Returns the last line of crun's log file as an error: it says why crun failed. */
 function lastErrorIn(file: string): Error | undefined {
-  const lines = existsSync(file)
+  const lines = pathExists(file)
     ? readFileSync(file, 'utf8')
         .split('\n')
         .filter((line) => line.trim() !== '')

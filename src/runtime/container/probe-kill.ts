@@ -1,6 +1,6 @@
 /** Ends a health check with all processes that it has started. */
-import { readFileSync } from 'node:fs'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { readKernelFile } from '../../shared/base/read-state.ts'
 import { killQuietly } from './children.ts'
 
 /** Enough for nested scripts on a busy machine. In the last round, all are killed at once. */
@@ -14,14 +14,11 @@ interface Relatives {
 }
 
 function readRelatives(pid: number): readonly Relatives[] {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    // The program's name comes before, in brackets, and may contain any character (proc_pid_stat(5)).
-    const [, parent, , session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return [{ pid, parent: Number(parent), session: Number(session) }]
-  } catch {
-    return []
-  }
+  const stat = readKernelFile(`/proc/${pid}/stat`)
+  if (stat === undefined) return []
+  // The program's name comes before, in brackets, and may contain any character (proc_pid_stat(5)).
+  const [, parent, , session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+  return [{ pid, parent: Number(parent), session: Number(session) }]
 }
 
 /** Returns the processes of a session, and their descendants. */

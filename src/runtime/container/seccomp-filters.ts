@@ -6,7 +6,7 @@
  * profile that allows nothing. A runtime that ignores the annotation therefore fails to start the container instead of
  * starting it without a filter.
  */
-import { readFileSync } from 'node:fs'
+import { readBytesIfPresent } from '../../shared/base/read-state.ts'
 import type { OciSeccomp, OciSpec } from '../oci/runtime-spec.ts'
 
 const FILTER = 'run.oci.seccomp_bpf_data'
@@ -44,14 +44,9 @@ export class SeccompFilters {
     if (profile === undefined) return
     const key = JSON.stringify(profile)
     if (this.#known.has(key)) return
-    let filter: Buffer
-    try {
-      filter = readFileSync(file)
-    } catch {
-      // The runtime was built without seccomp, or stores the filter elsewhere.
-      return
-    }
-    if (filter.length === 0) return
+    // The runtime may be built without seccomp, or store the filter elsewhere.
+    const filter = readBytesIfPresent(file)
+    if (filter === undefined || filter.length === 0) return
     if (this.#known.size >= FILTER_LIMIT) for (const oldest of this.#known.keys()) if (this.#known.delete(oldest)) break
     this.#known.set(key, filter.toString('base64'))
   }

@@ -1,7 +1,8 @@
 /** Samples a container's resource usage from its cgroups and its network namespace. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { cpus, freemem, totalmem } from 'node:os'
 import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../shared/api-types/containers.ts'
+import { pathExists, readKernelFile } from '../../shared/base/read-state.ts'
 import { withoutCache, type HeldMemory, type ResourceCounters } from '../../shared/base/resource-counters.ts'
 import { Cgroups } from './cgroups.ts'
 import { machineMemory } from './memory.ts'
@@ -201,12 +202,8 @@ function blockIoOfVersion2(text: string): Partial<ContainerStats['blkio_stats']>
 }
 
 function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> | undefined {
-  let text: string
-  try {
-    text = readFileSync(`/proc/${pid}/net/dev`, 'utf8')
-  } catch {
-    return undefined
-  }
+  const text = readKernelFile(`/proc/${pid}/net/dev`)
+  if (text === undefined) return undefined
   const entries = [...text.matchAll(/^\s*([^\s:]+):\s*(.+)$/gm)]
     .filter(([, name]) => name !== 'lo')
     .map(([, name = '', rest = '']): [string, InterfaceStats] => {
@@ -278,7 +275,7 @@ function isStacked(device: string): boolean {
   const folder = `/sys/dev/block/${device}`
   const stacked =
     stackedDevices.get(device) ??
-    (existsSync(`${folder}/loop`) || (existsSync(`${folder}/slaves`) && readdirSync(`${folder}/slaves`).length > 0))
+    (pathExists(`${folder}/loop`) || (pathExists(`${folder}/slaves`) && readdirSync(`${folder}/slaves`).length > 0))
   stackedDevices.set(device, stacked)
   return stacked
 }

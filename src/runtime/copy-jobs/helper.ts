@@ -3,6 +3,7 @@ import { closeSync } from 'node:fs'
 import { join } from 'node:path'
 import { receiveDescriptors, sendDescriptors } from '../../shared/base/descriptor-messages.ts'
 import { internalError } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import {
   chooseRights,
   NODE_MOUNTS,
@@ -116,6 +117,6 @@ export class Helper {
   async stop(reason?: unknown): Promise<undefined> {
     if (!this.#stop.signal.aborted) closeSync(this.#socket)
     this.#stop.abort(reason)
-    await this.#program.ended.catch(() => undefined)
+    await whenSettled(this.#program.ended)
   }
 }

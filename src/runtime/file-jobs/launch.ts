@@ -6,6 +6,7 @@ import pLimit from 'p-limit'
 import type { Clock } from '../../shared/base/clock.ts'
 import { deadlineExceeded, internalError } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
 import { toError, type Report } from '../copy-jobs/index.ts'
 import type { JobName, JobStreams } from './table.ts'
 
@@ -63,7 +64,7 @@ class JobProcess {
   #start(job: FileJobMessage): ChildProcess {
     // The child's `alive` reports need libuv's pool. With only one thread in it, a hanging call stops the reports.
     const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
-    const child = fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] })
+    const child = guardSpawn(fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] }))
     const bytes = child.stdio[4] as Duplex
     // Ignore errors of the pipe. If the child stops reading, its report has the real error.
     bytes.on('error', () => undefined)

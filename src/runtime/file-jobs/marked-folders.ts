@@ -1,6 +1,7 @@
 /** Finds folders by the files in them. */
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
+import { systemErrorCode } from '../../shared/base/errors.ts'
 import { OPEN_FOLDER, openFolderAt, readEntries, statInRoot, toBytes, toText } from '../tree/index.ts'
 
 /** Further entries of a folder are not looked at. A folder of uploads may have millions. */
@@ -28,8 +29,12 @@ export async function findFoldersWith({ root, subpath, files }: MarkedFoldersReq
       return found
     }
     return await search('.', 0)
-  } catch {
+  } catch (error) {
     // A mount may be a file or a socket, or a share that root cannot read.
+    if (
+      !['ENOENT', 'ENOTDIR', 'ENAMETOOLONG', 'ELOOP', 'EXDEV', 'EACCES', 'EPERM'].includes(systemErrorCode(error) ?? '')
+    )
+      throw error
     return []
   }
 }

@@ -1,6 +1,7 @@
 /** Finds remote file systems, which wait for a server or a FUSE program. Makes no system call on them. */
 import { readlinkSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { unlessErrno } from '../../shared/base/errors.ts'
 import type { FileOwners } from '../confined/index.ts'
 import { mountTable } from '../layers/overlay-mount.ts'
 
@@ -46,9 +47,5 @@ function touchesRemote(path: string, points: readonly string[], linksLeft: numbe
 
 /** Returns undefined when there is no link at the path. */
 export function findTarget(path: string): string | undefined {
-  try {
-    return readlinkSync(path)
-  } catch {
-    return undefined
-  }
+  return unlessErrno(['EINVAL', 'ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'EACCES'], () => readlinkSync(path))
 }

@@ -186,6 +186,7 @@ class ArchiveReader implements ImageArchive {
       detectCompression(chunk) === 'none'
     )
       // Ignore errors, because the file may not be a layer. If it is, `loadLayer` unpacks it again and reports them.
+      // eslint-disable-next-line essaim/no-discarded-errors -- `loadLayer` reports the error
       this.#sink.unpacking = this.#layers.prepare(() => ingest.follow(), { diffId: undefined }).catch(() => undefined)
     await ingest.write(chunk)
   }

@@ -5,6 +5,7 @@
  * Source: BuildKit, docs/attestations/attestation-storage.md.
  */
 import { json } from 'node:stream/consumers'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { dataLoss, messageOf } from '../../shared/base/errors.ts'
 import type { AttestationStatement, OciDescriptor } from '../../shared/api-types/images.ts'
 import type { ContentStore } from './content-store.ts'
@@ -55,17 +56,17 @@ export async function withAttestations(
     return content.size(blob.digest) === blob.size
   }
   for (const manifest of entries.slice(0, MOST_MANIFESTS)) {
-    try {
+    // After a failure, the list of images shows this manifest as not available.
+    await bestEffort('fetch an attestation', async () => {
       await obtain(manifest, 'manifest')
       const { config, layers } = readManifest(await content.readJson(manifest.digest))
       const statements: OciDescriptor[] = []
       for (const layer of layers.slice(0, MOST_STATEMENTS))
         if (layer.annotations?.[PREDICATE_TYPE] !== undefined && (await keeps(layer))) statements.push(layer)
+      // eslint-disable-next-line essaim/no-discarded-errors -- the attestation then counts as incomplete
       const isWhole = statements.length === layers.length && (await keeps(config).catch(() => false))
       attestations.push({ manifest, statements, ...(isWhole && { config }) })
-    } catch {
-      // The list of images shows this manifest as not available.
-    }
+    })
   }
   return attestations.length === 0 ? form : { ...form, attestations }
 }

@@ -9,6 +9,7 @@ import { createReadStream, readdirSync, renameSync, statSync, type ReadStream } 
 import { mkdir, open, readFile, readdir, rename, rm, unlink, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import {
   canceled,
   dataLoss,
@@ -192,7 +193,7 @@ export class ContentStore {
       renameSync(join(this.#blobs, name), gone)
       moved.push(gone)
     }
-    for (const path of moved) await unlink(path).catch(() => undefined)
+    for (const path of moved) await bestEffort('delete an unused blob', () => unlink(path))
     return freed
   }
 
@@ -319,7 +320,7 @@ export class Ingest {
   async abort(): Promise<void> {
     this.#outcome.resolve(undefined)
     await this.#close()
-    await unlink(this.#path).catch(() => undefined)
+    await bestEffort('delete an incomplete blob', () => unlink(this.#path))
   }
 
   async #close(): Promise<void> {

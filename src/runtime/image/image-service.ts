@@ -132,6 +132,7 @@ export class Images implements ImageService {
     this.#started = true
     await this.#store.start()
     this.#snapshots.start()
+    // eslint-disable-next-line essaim/no-discarded-errors -- the loop retries, and logs its errors
     await this.#store.repair().catch(() => this.#unpacking.kick())
     await this.#store.collect()
   }

@@ -1,7 +1,14 @@
 /** Combines content, layers and records. Adds an image in one step, finds images, and deletes unused data. */
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { dataLoss, EssaimError, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import {
+  dataLoss,
+  EssaimError,
+  messageOf,
+  notFound,
+  systemErrorCode,
+  unlessMalformed,
+} from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { computeChains } from '../layers/chain.ts'
@@ -241,12 +248,8 @@ export class ImageStore {
   }
 
   #byName(text: string): StoredImage | undefined {
-    let reference: ImageReference
-    try {
-      reference = withDefaultTag(parseReference(text))
-    } catch {
-      return undefined
-    }
+    const reference = unlessMalformed(() => withDefaultTag(parseReference(text)))
+    if (reference === undefined) return undefined
     const stored = this.records.named(referenceKey(reference))
     if (stored !== undefined) return this.records.image(stored.imageId)
     return reference.digest === undefined ? undefined : this.#byManifest(reference.digest)
@@ -259,11 +262,7 @@ export class ImageStore {
   }
 
   #named(text: string): StoredReference | undefined {
-    try {
-      return this.records.named(referenceKey(withDefaultTag(parseReference(text))))
-    } catch {
-      return undefined
-    }
+    return unlessMalformed(() => this.records.named(referenceKey(withDefaultTag(parseReference(text)))))
   }
 
   /**
@@ -335,12 +334,8 @@ export function configDescriptor(id: string, content: Uint8Array): OciDescriptor
 }
 
 export function noSuchImage(reference: string): Error {
-  let shown = reference
-  try {
-    shown = familiarString(withDefaultTag(parseReference(reference)))
-  } catch {
-    // The reference is an id: show it as given.
-  }
+  // An id is shown as given.
+  const shown = unlessMalformed(() => familiarString(withDefaultTag(parseReference(reference)))) ?? reference
   return notFound('no-such-image', `No such image: ${shown}`, { facts: { reference } })
 }
 

@@ -1,5 +1,5 @@
 /** Parses platforms and chooses the best entry of an index. Pure. */
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import type { OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 
 const ARCHITECTURES: Readonly<Record<string, string>> = {
@@ -65,12 +65,12 @@ export function parsePlatform(text: string, hostPlatform: OciPlatform): OciPlatf
 }
 
 function parseJson(text: string): OciPlatform {
-  try {
-    const value = JSON.parse(text) as Partial<OciPlatform>
-    if (typeof value.os === 'string' && typeof value.architecture === 'string') return normalised(value as OciPlatform)
-  } catch {
-    // Not valid JSON: reported below.
-  }
+  const value = unlessMalformed(() => JSON.parse(text) as Partial<OciPlatform> | null)
+  const platform =
+    typeof value?.os === 'string' &&
+    typeof value.architecture === 'string' &&
+    unlessMalformed(() => normalised(value as OciPlatform))
+  if (platform) return platform
   throw bad(text)
 }
 

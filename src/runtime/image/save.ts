@@ -3,6 +3,7 @@
  * versions.
  */
 import { Readable } from 'node:stream'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { TAR_END, tarHeader, tarPadding } from '../layers/tar/writer.ts'
 import { blobsOfAttestation, wholeAttestations } from './attestations.ts'
@@ -59,11 +60,7 @@ function selectImages(store: ImageStore, references: readonly string[]): readonl
 }
 
 function parseName(text: string): ImageReference | undefined {
-  try {
-    return parseReference(text)
-  } catch {
-    return undefined
-  }
+  return unlessMalformed(() => parseReference(text))
 }
 
 function tagsOf(

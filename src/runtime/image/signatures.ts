@@ -9,7 +9,7 @@
  * Source: moby/policy-helpers, verifier.go.
  */
 import type { Clock } from '../../shared/base/clock.ts'
-import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { ignoreClass, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { OciDescriptor, SignatureIdentity } from '../../shared/api-types/images.ts'
 import { PREDICATE_TYPE } from './attestations.ts'
 import type { ContentStore } from './content-store.ts'
@@ -102,7 +102,9 @@ export class Signatures {
   /** Returns whether the index has the title of a Docker Hardened Image. Anybody can write this title. */
   async #claimsHardened({ target, manifest }: ImageForm): Promise<boolean> {
     if (target.digest === manifest.digest) return false
-    const index = (await this.#content.readJson(target.digest).catch(() => ({}))) as OtherFields
+    const index = ((await this.#content
+      .readJson(target.digest)
+      .catch(ignoreClass('not-found', 'data-loss', 'invalid-argument'))) ?? {}) as OtherFields
     const title = index.annotations?.['org.opencontainers.image.title']
     return typeof title === 'string' && title.startsWith('dhi/')
   }

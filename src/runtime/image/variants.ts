@@ -2,7 +2,7 @@
  * Shows the platforms of a multi-platform image. Each platform that this node has is an image of its own, and a name
  * points to one of them. Images that came from the same index are variants of each other.
  */
-import { notFound } from '../../shared/base/errors.ts'
+import { ignoreClass, ignoreErrno, notFound } from '../../shared/base/errors.ts'
 import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
 import { attestedBy, blobsOfAttestation, readEntries, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
@@ -85,7 +85,9 @@ export async function manifestSummaries(
     ),
   )
   // One index that is damaged or being removed must not break the list of all images.
-  const entries = await readEntries(store.content, form).catch(() => [form.manifest])
+  const entries = (await readEntries(store.content, form)
+    .catch(ignoreErrno('ENOENT'))
+    .catch(ignoreClass('not-found', 'data-loss', 'invalid-argument'))) ?? [form.manifest]
   return entries.map((entry) => {
     const For = attestedBy(entry)
     if (For === undefined)

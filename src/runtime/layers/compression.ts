@@ -7,6 +7,7 @@ import { promisify } from 'node:util'
 import { constants, crc32, createGunzip, createZstdDecompress, deflateRaw } from 'node:zlib'
 import pLimit from 'p-limit'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { asUser, runConfined } from '../confined/index.ts'
 
 export type Compression = 'none' | 'gzip' | 'zstd' | 'bzip2' | 'xz'
@@ -198,7 +199,7 @@ export async function* gzip(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffe
     const options = { dictionary, finishFlush: constants.Z_SYNC_FLUSH, chunkSize: CHUNK_BYTES }
     const part = deflating(() => promisify(deflateRaw)(chunk, options))
     // The error is thrown when it is this part's turn.
-    part.catch(() => undefined)
+    void whenSettled(part)
     parts.push(part)
     dictionary = chunk.subarray(-WINDOW_BYTES)
     checksum = crc32(chunk, checksum)

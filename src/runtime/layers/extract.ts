@@ -18,7 +18,9 @@ import {
   resourceExhausted,
   systemErrorCode,
 } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
+import { guardSpawn } from '../../shared/base/program.ts'
 import { drained } from '../../shared/base/streams.ts'
 import { ownFolder, prepareSandbox, type SandboxSpec } from '../confined/index.ts'
 import { decompress } from './compression.ts'
@@ -134,11 +136,13 @@ function startTar(sandbox: SandboxSpec): RunningTar {
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
   try {
     using launch = prepareSandbox(sandbox)
-    const tar = spawn(launch.program, launch.args, {
-      detached: true,
-      stdio: [reader, 'pipe', 'pipe', 'ignore', ...launch.descriptors],
-      env: launch.env,
-    }) as TarProcess
+    const tar = guardSpawn(
+      spawn(launch.program, launch.args, {
+        detached: true,
+        stdio: [reader, 'pipe', 'pipe', 'ignore', ...launch.descriptors],
+        env: launch.env,
+      }),
+    ) as TarProcess
     const close = (): void => void input.destroy()
     return { tar: tar.once('exit', close).once('error', close), input }
   } catch (error) {
@@ -178,7 +182,7 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       }
     })
   })
-  outcome.catch(() => undefined)
+  void whenSettled(outcome)
   return outcome
 }
 

@@ -13,7 +13,6 @@
  * are unpacked again from their blobs, which are always synced.
  */
 import {
-  existsSync,
   mkdirSync,
   readFileSync,
   readdirSync,
@@ -32,6 +31,7 @@ import { dataLoss, messageOf, systemErrorCode } from '../../shared/base/errors.t
 import { newLocalId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import type { Readable } from 'node:stream'
 import { deleteTree } from '../tree/index.ts'
 import { computeChain, digestHex } from './chain.ts'
@@ -298,12 +298,12 @@ export class LayerStore {
 
   #adopt(name: string): void {
     const folder = join(this.#root, 'layers', name)
-    const record = readRecord(join(folder, 'layer.json'))
+    const record = readLayer(join(folder, 'layer.json'))
     if (
       record === undefined ||
       digestHex(record.chainId) !== name ||
       // `replace` was interrupted.
-      !existsSync(join(folder, 'diff')) ||
+      !pathExists(join(folder, 'diff')) ||
       !(record.synced || record.bootId === this.#bootId)
     ) {
       this.#logger.warn(
@@ -377,16 +377,14 @@ export class LayerStore {
   }
 }
 
-function readRecord(path: string): LayerRecord | undefined {
-  try {
-    const record = parseCheckedJson(readFileSync(path, 'utf8')) as Partial<LayerRecord>
+function readLayer(path: string): LayerRecord | undefined {
+  return readRecord(path, (text) => {
+    const record = parseCheckedJson(text) as Partial<LayerRecord>
     const whole =
       typeof record.chainId === 'string' &&
       typeof record.diffId === 'string' &&
       typeof record.link === 'string' &&
       typeof record.size === 'number'
     return whole ? (record as LayerRecord) : undefined
-  } catch {
-    return undefined
-  }
+  }).value
 }

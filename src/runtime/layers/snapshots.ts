@@ -1,11 +1,13 @@
 /** Manages the root filesystems of containers on overlayfs. contract.ts describes what they guarantee. */
-import { chmodSync, mkdirSync, readFileSync, readdirSync, renameSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, renameSync } from 'node:fs'
 import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { readRecord } from '../../shared/base/read-state.ts'
 import { freeLater, type Owner } from '../tree/index.ts'
 import { folderTar } from './archive.ts'
 import { digestHex } from './chain.ts'
@@ -75,7 +77,7 @@ export class Snapshots implements SnapshotService {
     mkdirSync(this.#initFolder, { recursive: true, mode: 0o710 })
     for (const name of readdirSync(this.#initFolder)) this.#initLayers.add(name)
     for (const name of readdirSync(this.#folder)) {
-      const record = readRecord(join(this.#folder, name, 'snapshot.json'))
+      const record = readSnapshot(join(this.#folder, name, 'snapshot.json'))
       // A folder without a record stays. Preparing it again writes a new record and keeps the content.
       if (record !== undefined) this.#snapshots.set(name, this.#snapshot(name, record))
       if (record?.chainIds.some((chainId) => !this.#layers.get(chainId))) this.#withLostLayers.add(name)
@@ -103,7 +105,7 @@ export class Snapshots implements SnapshotService {
     if (present !== undefined) {
       await this.#preparing.get(containerId)
       // The caller that started the mount receives its error.
-      await this.#mounting.get(containerId)?.catch(() => undefined)
+      await whenSettled(this.#mounting.get(containerId))
       return present.rootfs
     }
     if (!/^[\w][\w.-]*$/.test(containerId))
@@ -356,12 +358,10 @@ function makeFolders(paths: { readonly upperDir: string; readonly workDir: strin
   }
 }
 
-function readRecord(path: string): SnapshotRecord | undefined {
-  try {
-    const record = JSON.parse(readFileSync(path, 'utf8')) as Partial<SnapshotRecord>
+function readSnapshot(path: string): SnapshotRecord | undefined {
+  return readRecord(path, (text) => {
+    const record = JSON.parse(text) as Partial<SnapshotRecord>
     const whole = typeof record.imageId === 'string' && Array.isArray(record.chainIds)
     return whole ? (record as SnapshotRecord) : undefined
-  } catch {
-    return undefined
-  }
+  }).value
 }

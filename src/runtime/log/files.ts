@@ -1,7 +1,7 @@
 /** Opens the files of one log together, so that a rotation in between neither hides nor duplicates lines. */
 import { open, readdir, type FileHandle } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { systemErrorCode } from '../../shared/base/errors.ts'
+import { ignoreErrno, systemErrorCode } from '../../shared/base/errors.ts'
 import { COMPRESSED } from './rotate.ts'
 
 export interface LogFile {
@@ -47,7 +47,7 @@ export async function openLogFile(name: string, compressed: boolean): Promise<Lo
 
 /** Returns the paths of a log's complete files, or none if its folder cannot be read. */
 export async function listLogFiles(path: string): Promise<readonly string[]> {
-  const names = await readdir(dirname(path)).catch(() => [])
+  const names = (await readdir(dirname(path)).catch(ignoreErrno('ENOENT'))) ?? []
   return names
     .filter((name) => name.replace(/\.\d+(\.gz)?$/, '') === basename(path))
     .map((name) => join(dirname(path), name))

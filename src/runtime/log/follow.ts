@@ -3,6 +3,7 @@
  * the reader is slow.
  */
 import { basename, dirname } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { watchFolder } from '../../shared/base/folder-watch.ts'
 import { closeAll, openLogFile, type LogFile } from './files.ts'
 import type { LogLine } from './format.ts'
@@ -109,8 +110,7 @@ export class LogFollower {
 
   #openNewest(): void {
     this.#opening = this.#opening
-      .then(() => this.#maybeAdd())
-      .catch(() => undefined)
+      .then(() => bestEffort('open a rotated log', () => this.#maybeAdd()))
       .then(() => {
         this.#changed = true
         this.#wake?.()

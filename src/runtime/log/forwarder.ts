@@ -6,7 +6,7 @@
  * is killed between sending the line and storing its position.
  */
 import { closeSync, constants, openSync, readFileSync, writeSync } from 'node:fs'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { closeAll, openLogFiles } from './files.ts'
@@ -190,7 +190,7 @@ export class LogForwarder {
         if (pauseMs === FIRST_RETRY_MS && !this.#stopped())
           logger.warn({ log: logPath, reason: messageOf(error) }, 'cannot forward a log; retrying')
       }
-      await sleep(clock, pauseMs, this.#stop.signal).catch(() => undefined)
+      await sleepUnlessAborted(clock, pauseMs, this.#stop.signal)
     }
     return false
   }

@@ -1,6 +1,6 @@
 /** Parses the values of log options, with Docker's error messages. Pure. */
 import { isIPv6 } from 'node:net'
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { sizeBytes } from '../../shared/base/units.ts'
 
 export type Options = Readonly<Record<string, string>>
@@ -37,11 +37,9 @@ export function parseFlag(option: string, text: string): boolean {
 export function parsePattern(option: string, options: Options): RegExp | undefined {
   const text = options[option]
   if (!text) return undefined
-  try {
-    return new RegExp(text)
-  } catch {
-    return refuse(`invalid regular expression for log option ${option}: "${text}"`)
-  }
+  return (
+    unlessMalformed(() => new RegExp(text)) ?? refuse(`invalid regular expression for log option ${option}: "${text}"`)
+  )
 }
 
 export type ServerAddress =

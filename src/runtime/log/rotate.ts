@@ -4,11 +4,12 @@
  * No lines are lost. Until conmon has created the new file, it writes to the renamed one. That file is not renamed
  * again or compressed before the new one exists.
  */
-import { createReadStream, createWriteStream, existsSync, statSync } from 'node:fs'
+import { createReadStream, createWriteStream, statSync } from 'node:fs'
 import { rename, unlink } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { ignoreErrno, systemErrorCode } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { reopenLog } from '../container/control-pipe.ts'
 import type { LogPlan } from './driver.ts'
 
@@ -36,7 +37,7 @@ export async function maybeRotate(
   const full = size >= plan.maxBytes
   try {
     // The newest rotated file is complete, because conmon writes to a new one.
-    if (plan.compress && existsSync(`${path}.1`)) await compressFile(`${path}.1`)
+    if (plan.compress && pathExists(`${path}.1`)) await compressFile(`${path}.1`)
   } finally {
     // Rotate even when compression fails: on a full disk, the limit matters most.
     if (full) {

@@ -203,6 +203,7 @@ export class RegistryClient {
         ignoresChallenge: true,
         signal,
       })
+    // eslint-disable-next-line essaim/no-discarded-errors -- the second request reports its error
     const answer = await get(`referrers/${digest}`, []).catch(() => get(`manifests/${digest.replace(':', '-')}`, [404]))
     const content = await readLimited(answer, LONGEST_MANIFEST, signal)
     return answer.statusCode === 404 ? [] : readIndex(JSON.parse(content.toString('utf8'))).manifests

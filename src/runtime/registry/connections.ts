@@ -5,6 +5,7 @@
 import { rootCertificates } from 'node:tls'
 import type { Dispatcher } from 'undici'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { RegistryClient } from './client.ts'
@@ -96,7 +97,7 @@ export class RegistryConnections {
       if (this.#dispatchers.size <= MOST_HOSTS) break
       this.#dispatchers.delete(oldKey)
       // `close` waits for running requests.
-      old.close().catch(() => undefined)
+      void bestEffort('close the connections to a registry', () => old.close())
     }
     return dispatcher
   }

@@ -3,7 +3,7 @@ import { lookup } from 'node:dns/promises'
 import { BlockList, isIP } from 'node:net'
 import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { ignoreFailedLookup, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
 import { DEFAULT_DOMAIN, isRegistryDomain } from '../image/reference.ts'
 
 export interface RegistryOptions {
@@ -151,12 +151,9 @@ function addRange(ranges: BlockList, cidr: string): void {
 }
 
 async function resolveAddresses(host: string): Promise<readonly string[]> {
-  try {
-    return (await lookup(host, { all: true })).map((entry) => entry.address)
-  } catch {
-    // The connection will fail later, with a better error message.
-    return []
-  }
+  // The connection will fail later, with a better error message.
+  const found = await lookup(host, { all: true }).catch(ignoreFailedLookup)
+  return found?.map((entry) => entry.address) ?? []
 }
 
 /**

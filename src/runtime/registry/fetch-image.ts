@@ -7,8 +7,8 @@
 import type { Readable } from 'node:stream'
 import pLimit, { type LimitFunction } from 'p-limit'
 import type { OciDescriptor, OciPlatform } from '../../shared/api-types/images.ts'
-import { dataLoss, hasCode, invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { allOrNone, KeyedQueue } from '../../shared/base/lifecycle.ts'
+import { dataLoss, hasCode, ignoreClass, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { allOrNone, KeyedQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 import { computeChain, computeChains } from '../layers/chain.ts'
 import { attestedBy, readEntries, withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'
@@ -124,7 +124,9 @@ export class ImageFetcher {
     signal: AbortSignal,
   ): Promise<FetchedSignature | undefined> {
     if (findSignature === undefined || context.ofTask === true) return undefined
-    const entries = await readEntries(this.#store.content, form).catch(() => [])
+    const entries =
+      (await readEntries(this.#store.content, form).catch(ignoreClass('not-found', 'data-loss', 'invalid-argument'))) ??
+      []
     const attestation = entries.find((entry) => attestedBy(entry) === form.manifest.digest)
     return attestation && (await findSignature(attestation.digest, signal))
   }
@@ -255,7 +257,7 @@ export class ImageFetcher {
       // The download is awaited first: when it fails, unpacking fails too, with a less useful error.
       await this.#download(layer, (ingest) => {
         unpacking = unpack(() => ingest.follow(advance))
-        settled = unpacking.catch(() => undefined)
+        settled = whenSettled(unpacking)
       })
       meter = this.#meter(layer, 'Extracting')
       if (unpackedBytes > 0) meter.advance(unpackedBytes)

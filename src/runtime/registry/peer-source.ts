@@ -115,6 +115,7 @@ export class PeerSource implements ImageSource {
       if (elapsedMs < PERIOD_MS) continue
       const bytesPerMs = (position - period.position) / elapsedMs
       if (size - position > bytesPerMs * LONGEST_REST_MS)
+        // eslint-disable-next-line essaim/no-discarded-errors -- the current source continues
         direct = await this.#peer.open(digest, { start: position, signal, unlessBusy: true }).catch(() => undefined)
       if (direct !== undefined) break
       period = { startMs: clock.monotonicMs(), position }

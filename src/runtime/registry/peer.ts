@@ -196,6 +196,7 @@ const STATUS: Readonly<Record<string, number>> = {
 
 function refuse(response: PeerResponse, error: unknown): void {
   const status = error instanceof EssaimError ? (STATUS[error.class] ?? 500) : 500
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error closes the connection
   try {
     response.writeHead(status, { 'content-length': 0 })
     response.end()

@@ -7,6 +7,7 @@ import {
   systemErrorCode,
   unauthenticated,
   unavailable,
+  unlessMalformed,
 } from '../../shared/base/errors.ts'
 import { familiarName, familiarString, type ImageReference } from '../image/reference.ts'
 
@@ -40,13 +41,13 @@ export function registryError(status: number, url: string, body: string): Essaim
 }
 
 function errorsIn(body: string): readonly RegistryErrorEntry[] {
-  try {
-    const parsed = JSON.parse(body) as { readonly errors?: unknown; readonly details?: unknown }
-    if (Array.isArray(parsed.errors)) return parsed.errors as readonly RegistryErrorEntry[]
-    return typeof parsed.details === 'string' ? [{ message: parsed.details }] : []
-  } catch {
-    return []
-  }
+  return (
+    unlessMalformed(() => {
+      const parsed = JSON.parse(body) as { readonly errors?: unknown; readonly details?: unknown }
+      if (Array.isArray(parsed.errors)) return parsed.errors as readonly RegistryErrorEntry[]
+      return typeof parsed.details === 'string' ? [{ message: parsed.details }] : []
+    }) ?? []
+  )
 }
 
 function codeOfStatus(status: number): string {

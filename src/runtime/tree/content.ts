@@ -1,6 +1,7 @@
 /** Reads, writes and copies the content of open files. Large amounts move on libuv's pool, off the main thread. */
 import { constants, ftruncateSync, openSync, read, readSync, writev, writevSync } from 'node:fs'
 import { promisify } from 'node:util'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { countMoved } from '../../shared/base/streams.ts'
 import { copyRange, nextData } from './syscalls.ts'
 
@@ -70,7 +71,7 @@ export class FileWriter {
 
   /** Waits for the running write and ignores its result. */
   async settle(): Promise<void> {
-    await this.#writing.catch(() => undefined)
+    await whenSettled(this.#writing)
   }
 
   async #startWrite(): Promise<void> {
@@ -78,7 +79,7 @@ export class FileWriter {
     const end = this.#position + this.#bytes
     this.#writing = writeAt(this.#fd, this.#chunks, this.#bytes, this.#position).then(() => this.#onWritten?.(end))
     // The next call throws the error.
-    this.#writing.catch(() => undefined)
+    void whenSettled(this.#writing)
     this.#chunks = []
     this.#bytes = 0
     this.#position = end

@@ -16,7 +16,7 @@ import {
   unlinkSync,
   type Stats,
 } from 'node:fs'
-import { conflict, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { conflict, invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { copyAttributes, readIdentity, type AttributeOptions } from './attributes.ts'
 import { copyContent, openContent } from './content.ts'
 import { readEntries, toBytes, toText, within } from './names.ts'
@@ -179,12 +179,10 @@ class TreeCopy {
     if (first === undefined) return false
     first.remaining -= 1
     if (first.remaining === 0) this.#firstCopies.delete(identity)
-    let fd: number
-    try {
-      fd = openInRoot(this.#root, Buffer.from(first.path, 'latin1'), OPEN_PATH | O_NOFOLLOW)
-    } catch {
-      return false
-    }
+    const fd = unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'EXDEV', 'EACCES'], () =>
+      openInRoot(this.#root, Buffer.from(first.path, 'latin1'), OPEN_PATH | O_NOFOLLOW),
+    )
+    if (fd === undefined) return false
     try {
       if (readIdentity(fd) !== first.identity) return false
       linkFile(fd, target)

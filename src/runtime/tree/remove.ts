@@ -4,6 +4,7 @@ import { close, closeSync, constants, fstatSync, openSync, renameSync, rmdirSync
 import { unlink } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import pLimit from 'p-limit'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { readEntries, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
@@ -148,5 +149,5 @@ export function freeLater(path: string, drop: () => void): Promise<void> {
 
 /** Closes a descriptor off the main thread. Never rejects. */
 export function closeLater(fd: number): Promise<void> {
-  return closings(() => promisify(close)(fd)).catch(() => undefined)
+  return bestEffort('close a deleted file', () => closings(() => promisify(close)(fd)))
 }

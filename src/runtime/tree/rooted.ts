@@ -13,7 +13,7 @@ import {
   statfsSync,
   type Stats,
 } from 'node:fs'
-import { invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { hasCode, invalidArgument, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import type { Owner } from './attributes.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
 
@@ -23,6 +23,8 @@ const MAX_TEXT_BYTES = 4 << 20
 const MAX_ACCOUNTS_BYTES = 1 << 20
 /** The types of procfs and sysfs (statfs(2)). Reading their files has effects: /proc/kmsg consumes the kernel's log. */
 const KERNEL_FILE_SYSTEMS = [0x9fa0, 0x62656572]
+/** The errors of a path that leads to no file within the root. */
+const NO_FILE = ['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'EXDEV']
 
 /**
  * Runs `action` with a descriptor of the root folder.
@@ -120,7 +122,11 @@ export function isEmptyFolder(folder: number): boolean {
   }
 }
 
-/** Returns the text of a regular file. Returns '' when there is none or it is larger than `maxBytes`. */
+/**
+ * Returns the text of a regular file. Returns '' when there is none or it is larger than `maxBytes`.
+ *
+ * @throws the system's error if the file cannot be read
+ */
 export function readTextInRoot(root: string, path: string, maxBytes = MAX_TEXT_BYTES): string {
   return withRoot(root, (rootFd) => readText(rootFd, path, maxBytes))
 }
@@ -131,7 +137,8 @@ function readText(rootFd: number, path: string, maxBytes: number, resolve = 0): 
     fd = openFileInRoot(rootFd, path, resolve)
   } catch (error) {
     if (resolve === RESOLVE_NO_XDEV && systemErrorCode(error) === 'EXDEV') throw error
-    return ''
+    if (hasCode(error, 'not-a-file') || NO_FILE.includes(systemErrorCode(error) ?? '')) return ''
+    throw error
   }
   try {
     const buffer = Buffer.allocUnsafe(Math.min(fstatSync(fd).size, maxBytes) + 1)
@@ -139,8 +146,6 @@ function readText(rootFd: number, path: string, maxBytes: number, resolve = 0): 
     for (let got = 1; got > 0 && length < buffer.length; length += got)
       got = readSync(fd, buffer, length, buffer.length - length, length)
     return length > maxBytes ? '' : buffer.toString('utf8', 0, length)
-  } catch {
-    return ''
   } finally {
     closeSync(fd)
   }
@@ -164,11 +169,7 @@ export function readAccounts(rootFd: number, resolve = 0): Accounts {
 
 /** Like `readAccounts`, but returns undefined when a file is on another mount. */
 export function readAccountsOnMount(rootFd: number): Accounts | undefined {
-  try {
-    return readAccounts(rootFd, RESOLVE_NO_XDEV)
-  } catch {
-    return undefined
-  }
+  return unlessErrno(['EXDEV'], () => readAccounts(rootFd, RESOLVE_NO_XDEV))
 }
 
 /**

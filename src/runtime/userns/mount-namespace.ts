@@ -1,6 +1,6 @@
 /** Visits the mount namespace of a container with the calling thread. Source: setns(2). */
 import { closeSync, openSync } from 'node:fs'
-import { libc, systemError } from '../../shared/base/libc.ts'
+import { abortProcess, libc, systemError } from '../../shared/base/libc.ts'
 
 const CLONE_FS = 0x200
 const CLONE_NEWNS = 0x2_0000
@@ -24,6 +24,7 @@ export function inMountNamespace<T>(namespaceFd: number, call: () => T): T {
     return call()
   } finally {
     const results = [libc.setns(ownNamespace, CLONE_NEWNS), libc.fchdir(root), libc.chroot('.')]
-    if (results.includes(-1) || libc.fchdir(workingFolder) < 0) process.abort()
+    if (results.includes(-1) || libc.fchdir(workingFolder) < 0)
+      abortProcess("cannot return to the host's mount namespace")
   }
 }

@@ -1,6 +1,7 @@
 /** One user namespace for containers, and the mapping of file owners that belongs to it. */
-import { closeSync, existsSync, mkdirSync, openSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdirSync, openSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { mountFilesystem } from '../container/index.ts'
 import { MS_BIND } from '../layers/linux/syscalls.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
@@ -114,7 +115,7 @@ export class Remapping implements IdRanges {
 
 async function openKept(path: string, create: () => Promise<number>): Promise<number> {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-  if (!existsSync(path)) writeFileSync(path, '', { mode: 0o444 })
+  if (!pathExists(path)) writeFileSync(path, '', { mode: 0o444 })
   if (!isInMountTable(path)) {
     using created = new DisposableStack()
     const fd = created.adopt(await create(), closeSync)

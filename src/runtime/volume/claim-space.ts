@@ -1,5 +1,6 @@
 /** Keeps a copy of a volume from filling the disk. */
 import { statfs } from 'node:fs/promises'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 
@@ -34,6 +35,6 @@ export async function claimSpace(
   const check = async (): Promise<void> => {
     if ((await spareBytes(folder)) < 0) full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
   }
-  const timer = clock.every(SPACE_CHECK_MS, () => void check().catch(() => undefined))
+  const timer = clock.every(SPACE_CHECK_MS, () => void bestEffort('check the free space', check))
   return { signal: full.signal, [Symbol.dispose]: () => timer.clear() }
 }

@@ -1,8 +1,9 @@
 /** Mounts local volumes that have driver options (`type`, `o`, `device`), and parts of volumes. */
 import { lookup } from 'node:dns/promises'
-import { closeSync, existsSync, fstatSync, mkdirSync, openSync } from 'node:fs'
+import { closeSync, fstatSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import {
   MNT_DETACH,
@@ -104,7 +105,7 @@ export function bindPart({ root, path, target, propagation, resolve }: PartMount
   const fd = openPart(root, path, OPEN_PATH, resolve)
   try {
     if (fstatSync(fd).isDirectory()) mkdirSync(target, { recursive: true, mode: 0o700 })
-    else if (!existsSync(target)) closeSync(openSync(target, 'wx', 0o600))
+    else if (!pathExists(target)) closeSync(openSync(target, 'wx', 0o600))
     mount(`/proc/self/fd/${fd}`, target, '', MS_BIND | MS_REC, '')
     mount('', target, '', propagation | MS_REC, '')
   } finally {

@@ -10,7 +10,7 @@
  *     <data-root>/volumes/@points/<data id>   a restore point
  */
 import { hash } from 'node:crypto'
-import { chmodSync, existsSync, mkdirSync, readFileSync, readdirSync, realpathSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, realpathSync } from 'node:fs'
 import { mkdir, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -18,6 +18,7 @@ import { syncFolder, writeDurably } from '../../shared/base/durable-file.ts'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { listIfPresent, pathExists, readRecord } from '../../shared/base/read-state.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { mountPointsBelow } from '../layers/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
@@ -95,7 +96,7 @@ export class VolumeFolders {
     mkdirSync(this.#root, { recursive: true, mode: 0o701 })
     for (const name of readdirSync(this.#root)) {
       const folder = join(this.#root, name)
-      const record = name.startsWith('.') ? undefined : readRecord(folder)
+      const record = name.startsWith('.') ? undefined : readVolume(folder)
       if (record && this.folderOf(record) === folder) yield record
       else if (record?.renamedTo === name) yield { ...record, name, lock: undefined, renamedTo: undefined }
       // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
@@ -125,12 +126,12 @@ export class VolumeFolders {
   /** Also deletes what a crash during `make` has left. */
   *#loadShelf(shelf: Shelf): Generator<PlacedRecord> {
     const root = join(this.#root, shelf)
-    for (const name of existsSync(root) ? readdirSync(root) : []) {
+    for (const name of listIfPresent(root)) {
       const folder = join(root, name)
       const data = join(root, name, '_data')
-      const record = readRecord(folder)
+      const record = readVolume(folder)
       if (record) yield record
-      else if (!existsSync(data) || readdirSync(data).length === 0) this.#deleteInBackground(folder)
+      else if (!pathExists(data) || readdirSync(data).length === 0) this.#deleteInBackground(folder)
       else this.#logger.warn({ folder }, 'ignoring a volume folder without a record')
     }
   }
@@ -163,7 +164,7 @@ export class VolumeFolders {
 
   /** Frees the name of a folder that is no volume, because its record is missing or damaged. Its data is kept. */
   async setAside(folder: string): Promise<void> {
-    if (!existsSync(folder)) return
+    if (!pathExists(folder)) return
     const keptAs = `${folder.slice(0, this.#root.length + LONGEST_NAME - 16)}.found-${newLocalId().slice(0, 8)}`
     await rename(folder, keptAs)
     this.#logger.warn({ folder, keptAs }, 'renamed a volume folder without a record')
@@ -217,11 +218,9 @@ export function checkName(name: string): void {
   )
 }
 
-function readRecord(folder: string): PlacedRecord | undefined {
-  try {
-    const record = JSON.parse(readFileSync(join(folder, 'volume.json'), 'utf8')) as VolumeRecord
+function readVolume(folder: string): PlacedRecord | undefined {
+  return readRecord(join(folder, 'volume.json'), (text) => {
+    const record = JSON.parse(text) as VolumeRecord
     return typeof record.name === 'string' ? { ...record, folder } : undefined
-  } catch {
-    return undefined
-  }
+  }).value
 }

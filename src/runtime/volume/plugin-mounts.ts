@@ -5,13 +5,14 @@
  * The file `mount-id` exists from before `Mount` until after `Unmount`. After a crash, it shows that the plugin may
  * still hold the volume, which can prevent its use on another node.
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import { removeDurably, writeDurably } from '../../shared/base/durable-file.ts'
 import { failedPrecondition, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { MS_SLAVE } from '../layers/linux/syscalls.ts'
 import { isInMountTable } from '../layers/overlay-mount.ts'
@@ -30,7 +31,7 @@ export interface PluginVolume {
 const idFileOf = ({ folder }: Pick<PluginVolume, 'folder'>): string => join(folder, 'mount-id')
 
 /** Returns true if the plugin may have mounted the volume. */
-export const isHeld = (volume: Pick<PluginVolume, 'folder'>): boolean => existsSync(idFileOf(volume))
+export const isHeld = (volume: Pick<PluginVolume, 'folder'>): boolean => pathExists(idFileOf(volume))
 
 /** @throws failed-precondition `volume-mount-failed` */
 export async function mountByPlugin(volume: PluginVolume): Promise<void> {

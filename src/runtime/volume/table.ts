@@ -1,8 +1,8 @@
 /** The volumes of this node in memory, by name. The volume service and the cluster's view of the disk share it. */
-import { existsSync } from 'node:fs'
 import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreErrno } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { mountPointOf, type VolumeDriver } from './driver.ts'
 import { dataIdOf, type PlacedRecord, type VolumeFolders, type VolumeRecord } from './folders.ts'
 
@@ -31,7 +31,7 @@ export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wa
 
 /** Returns true if a removed volume still has its data. Every driver's volume has this folder, so it serves as the mark. */
 export const isRecoverable = (record: PlacedRecord): boolean =>
-  record.description !== undefined && existsSync(mountPointOf(record))
+  record.description !== undefined && pathExists(mountPointOf(record))
 
 export class VolumeTable extends Map<string, VolumeState> {
   /** Runs the changes of each name one after another. */
@@ -105,6 +105,6 @@ export class VolumeTable extends Map<string, VolumeState> {
     await this.#folders.move(volume, record.folder)
     this.delete(volume.name)
     removed.set(dataIdOf(record), record)
-    if (existsSync(mountPointOf(record))) await this.#folders.delete(mountPointOf(record))
+    if (pathExists(mountPointOf(record))) await this.#folders.delete(mountPointOf(record))
   }
 }

@@ -1,4 +1,5 @@
 /** Reads the header `X-Registry-Auth`, which is JSON in base64url. */
+import { unlessMalformed } from '../base/errors.ts'
 import type { AuthConfig } from './images.ts'
 
 const FIELDS = ['username', 'password', 'auth', 'email', 'serveraddress', 'identitytoken', 'registrytoken'] as const
@@ -9,15 +10,9 @@ const FIELDS = ['username', 'password', 'auth', 'email', 'serveraddress', 'ident
  */
 export function parseRegistryAuth(header: string): AuthConfig {
   if (header === '') return {}
-  try {
-    const parsed: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))
-    if (typeof parsed !== 'object' || parsed === null) return {}
-    return Object.fromEntries(
-      Object.entries(parsed).filter(([key, value]) => isField(key) && typeof value === 'string'),
-    )
-  } catch {
-    return {}
-  }
+  const parsed = unlessMalformed((): unknown => JSON.parse(Buffer.from(header, 'base64url').toString('utf8')))
+  if (typeof parsed !== 'object' || parsed === null) return {}
+  return Object.fromEntries(Object.entries(parsed).filter(([key, value]) => isField(key) && typeof value === 'string'))
 }
 
 /** Returns the name of the first field that is not a string, or undefined when the credentials are valid. */

@@ -3,6 +3,7 @@
  * is followed by the intermediates of root rotations. This file does not load the X.509 library.
  */
 import { X509Certificate } from 'node:crypto'
+import { unlessMalformed } from './errors.ts'
 
 const BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 const LINE_CHARACTERS = 64
@@ -12,11 +13,7 @@ const MAX_DEPTH = 8
 /** Returns the certificates of a PEM text, in their order. Skips those that cannot be parsed. */
 export function parseCertificates(pem: string): readonly X509Certificate[] {
   return (pem.match(BLOCK) ?? []).flatMap((block) => {
-    try {
-      return [new X509Certificate(block)]
-    } catch {
-      return []
-    }
+    return unlessMalformed(() => [new X509Certificate(block)]) ?? []
   })
 }
 

@@ -8,8 +8,10 @@
 import { closeSync, fstatSync, openSync, readFileSync, rmSync, statSync, type BigIntStats } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
+import { bestEffortSync } from './best-effort.ts'
 import { writeDurably, writeDurablySync } from './durable-file.ts'
-import { dataLoss, systemErrorCode } from './errors.ts'
+import { dataLoss, systemErrorCode, unlessMalformed } from './errors.ts'
+import { readRecord } from './read-state.ts'
 
 const CHECKSUM_FIELD = ',"crc32":'
 
@@ -41,6 +43,7 @@ export async function writeWithSpare(path: string, text: string): Promise<void> 
   await writeDurably(path, text)
   const spare = checkedJson({ text, stamp: formatStamp(await stat(path, { bigint: true })) })
   // If the new spare cannot be written, remove the old one. It may hold a key in plain text that is now encrypted.
+  // eslint-disable-next-line essaim/no-discarded-errors -- the next read renews the spare
   await writeDurably(spareOf(path), spare).catch(() => rm(spareOf(path), { force: true }))
 }
 
@@ -53,19 +56,38 @@ export function writeWithSpareSync(path: string, text: string): void {
 /**
  * Returns the text of a file, or undefined if it does not exist. Repairs a damaged file from its spare, and a damaged
  * or missing spare from the file. If a user or an earlier version has changed the file, its stamp differs from the
- * spare's. The file then counts as intact, and the spare is renewed.
+ * spare's. The spare is then renewed, but only from a file that `isValid` accepts.
+ *
+ * @throws the system's error if the file cannot be read
  */
-export function readWithSpare(path: string): string | undefined {
+export function readWithSpare(path: string, isValid: (text: string) => boolean = isJsonDocument): string | undefined {
   const file = readVersion(path)
   if (file === undefined) return undefined
-  const spare = readSpare(path)
-  if (spare?.stamp !== file.stamp) {
-    renewSpare(path, file)
+  const isFileValid = isValid(file.text)
+  let spare: FileVersion | undefined
+  try {
+    spare = readSpare(path)
+  } catch (error) {
+    // The spare may be intact, so it stays.
+    if (isFileValid) return file.text
+    throw error
+  }
+  if (spare === undefined || (spare.stamp !== file.stamp && isFileValid)) {
+    if (isFileValid) renewSpare(path, file)
     return file.text
   }
-  if (spare.text !== file.text) ifWritable(() => writeWithSpareSync(path, spare.text))
-  return spare.text
+  const { text } = spare
+  if (text !== file.text) bestEffortSync('repair a file from its spare', () => repair(path, text))
+  return text
 }
+
+/** Unlike `renewSpare`, this never leaves the file without a spare. */
+function repair(path: string, text: string): void {
+  writeDurablySync(path, text)
+  writeDurablySync(spareOf(path), checkedJson({ text, stamp: formatStamp(statSync(path, { bigint: true })) }))
+}
+
+const isJsonDocument = (text: string): boolean => unlessMalformed((): unknown => JSON.parse(text)) instanceof Object
 
 /** Removes a file and its spare. Neither has to exist. */
 export async function removeWithSpare(path: string): Promise<void> {
@@ -87,25 +109,13 @@ function readVersion(path: string): FileVersion | undefined {
 }
 
 function readSpare(path: string): FileVersion | undefined {
-  try {
-    return parseCheckedJson(readFileSync(spareOf(path), 'utf8')) as FileVersion
-  } catch {
-    return undefined
-  }
+  return readRecord(spareOf(path), (text) => parseCheckedJson(text) as FileVersion).value
 }
 
 function renewSpare(path: string, version: FileVersion): void {
-  ifWritable(() => {
+  // The next read tries again.
+  bestEffortSync('renew the spare of a file', () => {
     rmSync(spareOf(path), { force: true })
     writeDurablySync(spareOf(path), checkedJson(version))
   })
-}
-
-/** Ignores a full or read-only disk. The next read tries the repair again. */
-function ifWritable(write: () => void): void {
-  try {
-    write()
-  } catch (error) {
-    if (systemErrorCode(error) === undefined) throw error
-  }
 }

@@ -68,6 +68,12 @@ export function sleep(clock: Clock, delayMs: number, signal?: AbortSignal): Prom
   })
 }
 
+/** Resolves after `delayMs`, or as soon as the signal aborts. */
+export function sleepUnlessAborted(clock: Clock, delayMs: number, signal: AbortSignal): Promise<void> {
+  // eslint-disable-next-line essaim/no-discarded-errors -- `sleep` rejects only with the signal's reason
+  return sleep(clock, delayMs, signal).catch(() => undefined)
+}
+
 /**
  * Waits for the work, but at most `limitMs`. Returns false if it has not ended by then; it continues.
  *

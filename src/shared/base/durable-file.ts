@@ -5,6 +5,7 @@
 import { closeSync, fsyncSync, openSync, readdirSync, renameSync, unlinkSync, writeFileSync } from 'node:fs'
 import { open, readFile, rename, unlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { bestEffort, bestEffortSync } from './best-effort.ts'
 import { systemErrorCode } from './errors.ts'
 
 /** Suffix of temporary files. Readers of a folder skip them. Leftover ones can be deleted. */
@@ -22,6 +23,7 @@ export async function writeDurably(path: string, content: string | Uint8Array, m
 }
 
 async function holds(path: string, content: string | Uint8Array): Promise<boolean> {
+  // eslint-disable-next-line essaim/no-discarded-errors -- in doubt, the file is written
   try {
     return (await readFile(path)).equals(Buffer.from(content))
   } catch {
@@ -37,7 +39,7 @@ async function replace(path: string, content: string | Uint8Array, mode: number)
     await file.writeFile(content)
     await file.sync()
   } catch (error) {
-    await unlink(unfinished).catch(() => undefined)
+    await bestEffort('remove a temporary file', () => unlink(unfinished))
     throw error
   } finally {
     await file.close()
@@ -82,9 +84,7 @@ export function writeDurablySync(
     renameSync(unfinished, path)
   } catch (error) {
     // Report the first error, not a failed cleanup: `removeUnfinishedSync` deletes the file at the next start.
-    try {
-      unlinkSync(unfinished)
-    } catch {}
+    bestEffortSync('remove a temporary file', () => unlinkSync(unfinished))
     throw error
   }
   if (!synced) return

@@ -136,6 +136,47 @@ export function ignoreNotFound(thrown: unknown): undefined {
   return undefined
 }
 
+/** Returns what `find` returns, or undefined if it throws an error of the class `not-found`. */
+export function unlessNotFound<T>(find: () => T): T | undefined {
+  try {
+    return find()
+  } catch (error) {
+    if (hasClass(error, 'not-found')) return undefined
+    throw error
+  }
+}
+
+/** For `catch`: turns an error of one of these classes into undefined, and throws all others. */
+export const ignoreClass =
+  (...classes: readonly ErrorClass[]) =>
+  (thrown: unknown): undefined => {
+    if (!hasClass(thrown, ...classes)) throw thrown
+    return undefined
+  }
+
+/**
+ * For `catch` after a request to a manager, node, registry or plugin: turns its failure or timeout into undefined. The
+ * caller must treat that as "unknown", never as "there is none".
+ */
+export function ignoreFailedRequest(thrown: unknown): undefined {
+  const isAborted = thrown instanceof Error && ['AbortError', 'TimeoutError'].includes(thrown.name)
+  if (!(thrown instanceof EssaimError) && !isAborted) throw thrown
+  return undefined
+}
+
+/** Returns true for the error of a system call. */
+export const isSystemError = (thrown: unknown): boolean => thrown instanceof Error && 'syscall' in thrown
+
+/** Returns what a parser returns, or undefined if it rejects its input. @throws the error of a system call */
+export function unlessMalformed<T>(parse: () => T): T | undefined {
+  try {
+    return parse()
+  } catch (error) {
+    if (isSystemError(error)) throw error
+    return undefined
+  }
+}
+
 /** Returns the `code` of a Node system error (`ENOENT`), or undefined for other values. */
 export function systemErrorCode(thrown: unknown): string | undefined {
   if (!(thrown instanceof Error) || !('code' in thrown)) return undefined
@@ -159,6 +200,9 @@ export const ignoreErrno =
     if (!codes.includes(systemErrorCode(thrown) ?? '')) throw thrown
     return undefined
   }
+
+/** For `catch` after a DNS lookup: turns an unknown name or a silent server into undefined. */
+export const ignoreFailedLookup = ignoreErrno('ENOTFOUND', 'EAI_AGAIN', 'EAI_FAIL', 'EINVAL')
 
 /** Returns the error with its subject, such as `service shop_web`, before the message. Other values stay as they are. */
 export function withSubject(subject: string, error: unknown): unknown {

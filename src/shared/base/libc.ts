@@ -4,7 +4,9 @@
  * Each call returns what the C function returns: mostly -1 after an error. Read `errno` before
  * the next call. A function is looked up at its first call, so a C library that lacks one fails only there.
  */
+import { writeSync } from 'node:fs'
 import { getSystemErrorName, promisify } from 'node:util'
+import { bestEffortSync } from './best-effort.ts'
 import koffi from 'koffi'
 
 type Bytes = NodeJS.TypedArray
@@ -37,6 +39,7 @@ const MOUNT =
 
 export const libc = {
   // Processes.
+  exit: declare<[status: number]>('void _exit(int status)'),
   posixSpawn: onPool<[pid: [number], string, actions: Bytes, Bytes, argv: (string | null)[], env: (string | null)[]]>(
     'int posix_spawnp(_Out_ int *pid, const char *path, void *actions, void *attributes, const char **argv, const char **env)',
   ),
@@ -157,4 +160,10 @@ export function systemError(syscall: string, subject = '', number = errno()): No
   const code = getSystemErrorName(-number)
   const what = subject === '' ? syscall : `${syscall} ${subject}`
   return Object.assign(new Error(`${what}: ${code}`), { code, errno: -number, syscall })
+}
+
+/** Kills this process with all its threads. In a worker thread, `process.abort` would only throw. */
+export function abortProcess(reason: string): never {
+  bestEffortSync('log the reason of an abort', () => writeSync(2, `essaimd: ${reason}\n`))
+  for (;;) libc.exit(1)
 }

@@ -24,6 +24,16 @@ export async function untilAborted<T>(work: Promise<T>, signal: AbortSignal | un
 }
 
 /**
+ * Resolves when `work` has succeeded or failed. Use it only if another caller receives the error, or if the error only
+ * ends a wait. `void whenSettled(work)` prevents an unhandled rejection of a promise that is awaited later.
+ */
+export function whenSettled(work: Promise<unknown> | undefined): Promise<void> {
+  const nothing = (): void => undefined
+  // eslint-disable-next-line essaim/no-discarded-errors -- see above
+  return Promise.resolve(work).then(nothing, nothing)
+}
+
+/**
  * Runs a task for each item at the same time. The first error aborts the signal of the others. That error is thrown
  * when all tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
  *
@@ -51,7 +61,7 @@ export class SerialQueue {
   /** Resolves or rejects as `task` does. Later tasks run even if this one fails. */
   run<T>(task: () => Promise<T>): Promise<T> {
     const result = this.#tail.then(task)
-    this.#tail = result.catch(() => undefined)
+    this.#tail = whenSettled(result)
     return result
   }
 }
@@ -62,11 +72,9 @@ export class KeyedQueue {
 
   run<T>(key: string, task: () => Promise<T>): Promise<T> {
     const result = (this.#tails.get(key) ?? Promise.resolve()).then(task)
-    const tail = result
-      .catch(() => undefined)
-      .then(() => {
-        if (this.#tails.get(key) === tail) this.#tails.delete(key)
-      })
+    const tail = whenSettled(result).then(() => {
+      if (this.#tails.get(key) === tail) this.#tails.delete(key)
+    })
     this.#tails.set(key, tail)
     return result
   }

@@ -57,6 +57,7 @@ function standardError(): DestinationStream {
   let stream = open()
   return {
     write(line) {
+      // eslint-disable-next-line essaim/no-discarded-errors -- there is no other log
       try {
         stream.write(line)
       } catch {

@@ -2,7 +2,7 @@
  * Runs a program of the host to its end, with a time limit and bounded output. Daemons and programs whose output is a
  * stream use `spawn` instead.
  */
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { addAbortListener, once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { failedPrecondition, internalError, messageOf, systemErrorCode, type EssaimError } from './errors.ts'
@@ -48,6 +48,18 @@ export interface ProgramResult {
 }
 
 /**
+ * Returns the result of `spawn` or `fork`. Wrap every such call in this: Node.js reports a failure in a later event,
+ * which ends this process if the caller has thrown before it could listen.
+ *
+ * @throws internal `program-failed` if no descriptors were left. The child then has no streams
+ */
+export function guardSpawn<Child extends ChildProcess>(child: Child): Child {
+  child.on('error', () => undefined)
+  if (!Array.isArray(child.stdio)) throw toFailure(child.spawnfile, 'it cannot be started: too many open files')
+  return child
+}
+
+/**
  * Runs a program. The time limit and the signal also kill the processes that it has started. No error names the
  * arguments, which may hold secrets.
  *
@@ -64,11 +76,13 @@ export async function runProgram(
   const output = discardOutput ? 'ignore' : 'pipe'
   // On Windows, where only the client runs, this would open a window.
   const detached = process.platform !== 'win32'
-  const child = spawn(program, args, {
-    env,
-    detached,
-    stdio: [input ? 'pipe' : 'ignore', output, output, ...descriptors],
-  })
+  const child = guardSpawn(
+    spawn(program, args, {
+      env,
+      detached,
+      stdio: [input ? 'pipe' : 'ignore', output, output, ...descriptors],
+    }),
+  )
   const tooLong = new AbortController()
   const chunks: Buffer[] = []
   let bytes = 0

@@ -1,4 +1,5 @@
 /** Splits an instruction into words, following a Dockerfile's quotes and escapes. */
+import { unlessMalformed } from '../base/errors.ts'
 
 export type Escape = '\\' | '`'
 
@@ -45,12 +46,10 @@ export function unquote(word: string, escape: Escape): string {
 /** Parses the JSON form of an instruction. Returns undefined for any other text, which is then a shell command. */
 export function jsonList(text: string): readonly string[] | undefined {
   if (!text.trimStart().startsWith('[')) return undefined
-  try {
+  return unlessMalformed(() => {
     const value: unknown = JSON.parse(text)
     return Array.isArray(value) && value.every((entry) => typeof entry === 'string') ? value : undefined
-  } catch {
-    return undefined
-  }
+  })
 }
 
 /** Parses a JSON list, or words separated by spaces. */

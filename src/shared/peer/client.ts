@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { sleep, type Clock } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
-import { untilAborted } from '../base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../base/lifecycle.ts'
 import type { NodeContact, OwnNode } from './contract.ts'
 import {
   type CALL_PROTOCOL,
@@ -54,6 +54,7 @@ export class Dialer {
     const direct = this.connectDirectly(node, protocol, racing, () => (isAccepted = true))
     const headStart = sleep(this.#components.clock, wasRelayed ? 0 : HEAD_START_MS, racing)
     // The kernel accepts a connection however busy its machine is. Relays would only add handshakes to that load.
+    // eslint-disable-next-line essaim/no-discarded-errors -- the error is thrown below
     const hasFailed = new Promise<void>((resolve) => void direct.catch(() => resolve()))
     const relaysMayStart = Promise.race([
       hasFailed,
@@ -64,11 +65,13 @@ export class Dialer {
       const limit = AbortSignal.any([racing, AbortSignal.timeout(WAY_TIMEOUT_MS)])
       return this.#handshake({ socket: await tunnel(limit) }, nodeId, protocol, limit)
     })
-    relaysMayStart.catch(noop)
+    void whenSettled(relaysMayStart)
     const ways = [direct, ...relayed]
+    // eslint-disable-next-line essaim/no-discarded-errors -- this throws the most useful error
     const winner = await Promise.any(ways).catch(() => direct)
     decided.abort()
-    for (const way of ways) way.then((socket) => socket === winner || socket.destroy(), noop)
+    for (const way of ways) void whenSettled(way.then((socket) => socket === winner || socket.destroy()))
+    // eslint-disable-next-line essaim/no-discarded-errors -- a relay has won
     if (winner === (await direct.catch(noop))) this.#relayed.delete(nodeId)
     else this.#relayed.add(nodeId)
     return winner

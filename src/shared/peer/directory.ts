@@ -41,6 +41,7 @@ export class Directory {
     const lookup = this.#lookups.get(nodeId) ?? this.#lookUp(nodeId)
     if (last === undefined && assigned === undefined) return lookup
     const stale = last?.member ?? assigned
+    // eslint-disable-next-line essaim/no-discarded-errors -- the last response stands in
     return Promise.race([lookup.catch(() => stale), sleep(clock, STALE_AFTER_MS).then(() => stale)])
   }
 

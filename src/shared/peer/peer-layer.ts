@@ -256,6 +256,7 @@ export class PeerLayer implements Peers, HttpPeers {
       socket.destroy()
       return parseReply('node.find', reply)
     })
+    // eslint-disable-next-line essaim/no-discarded-errors -- this throws the most useful error
     const found = await Promise.any(asked).catch(() => asked[0] ?? Promise.reject(new Error('no manager is known')))
     return found === null ? undefined : { ...found, nodeId }
   }

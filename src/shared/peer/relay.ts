@@ -6,9 +6,10 @@
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
-import { sleep, type Clock } from '../base/clock.ts'
+import { bestEffort } from '../base/best-effort.ts'
+import { sleepUnlessAborted, type Clock } from '../base/clock.ts'
 import { messageOf, resourceExhausted, unavailable } from '../base/errors.ts'
-import { untilAborted } from '../base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { StreamName } from './calls/index.ts'
 import type { Peers, StreamContext } from './contract.ts'
@@ -108,7 +109,7 @@ async function join(left: Socket, right: Socket): Promise<void> {
 }
 
 async function closed(socket: Socket): Promise<void> {
-  if (!socket.destroyed) await once(socket, 'close').catch(() => undefined)
+  if (!socket.destroyed) await whenSettled(once(socket, 'close'))
 }
 
 export interface RelayLinesComponents {
@@ -153,7 +154,7 @@ export class RelayLines {
       } catch (error) {
         logger.debug({ managerId, error: messageOf(error) }, "cannot connect to a manager's node port")
       }
-      await sleep(clock, backoffMs, signal).catch(() => undefined)
+      await sleepUnlessAborted(clock, backoffMs, signal)
     }
   }
 
@@ -162,12 +163,9 @@ export class RelayLines {
     line.on('data', ({ length }: Buffer) => {
       for (let left = length; left > 0 && underWay < MAX_ANSWERS_UNDER_WAY; left -= 1) {
         underWay += 1
-        void this.#components
-          .open(managerId, 'relay.answer', signal)
-          .then((socket) => this.#components.accept(socket))
-          // The caller's time limit reports the failure.
-          .catch(() => undefined)
-          .finally(() => (underWay -= 1))
+        void bestEffort('accept a relayed connection', () =>
+          this.#components.open(managerId, 'relay.answer', signal).then((socket) => this.#components.accept(socket)),
+        ).finally(() => (underWay -= 1))
       }
     })
     line.once('end', () => line.destroy()).resume()

@@ -1,6 +1,7 @@
 /** Finds the files of a context that the sources of a Dockerfile can reach. It may find too many, but never too few. */
 import { readdirSync, readlinkSync, type Dirent } from 'node:fs'
 import { join, posix, sep } from 'node:path'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import { Glob } from '../../shared/base/glob.ts'
 
 /** As in Linux. The build reports a longer chain. */
@@ -80,6 +81,7 @@ export class Selection {
 
   /** An unreadable folder is kept, so that reading the tree reports it. So is an empty one, which may be a submodule. */
   #list(folder: string): readonly Dirent[] {
+    // eslint-disable-next-line essaim/no-discarded-errors -- reading the tree reports it
     try {
       const entries = readdirSync(join(this.#root, folder), { withFileTypes: true })
       if (entries.length === 0) this.#keep(folder)
@@ -93,9 +95,5 @@ export class Selection {
 
 /** A name such as `a[` is no valid pattern, and matches only itself. */
 function toGlob(part: string): Glob | undefined {
-  try {
-    return new Glob(part, { folders: true })
-  } catch {
-    return undefined
-  }
+  return unlessMalformed(() => new Glob(part, { folders: true }))
 }

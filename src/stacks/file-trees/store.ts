@@ -9,15 +9,23 @@
  */
 import { createHash, hash } from 'node:crypto'
 import { closeSync, createReadStream, mkdirSync, openSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs'
-import { existsSync, utimesSync, writeFileSync } from 'node:fs'
+import { utimesSync, writeFileSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../shared/base/clock.ts'
-import { dataLoss, ignoreErrno, invalidArgument, resourceExhausted, systemErrorCode } from '../../shared/base/errors.ts'
+import {
+  dataLoss,
+  ignoreErrno,
+  invalidArgument,
+  resourceExhausted,
+  systemErrorCode,
+  unlessMalformed,
+} from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { badTree, MAX_FOLDER_BYTES, parseFolder, type TreeMember } from './format.ts'
 import { Survey, type StoredObjects, type Totals } from './survey.ts'
 import { MAX_PACK_OBJECTS, readPack, type ObjectSource, type TreeObject } from './transfer.ts'
@@ -67,7 +75,7 @@ export class FileStore {
 
   /** Whether this node has ever received files. */
   get isInUse(): boolean {
-    return existsSync(this.#options.root)
+    return pathExists(this.#options.root)
   }
 
   /** Removes old trees, and those of stacks that no longer exist. */
@@ -218,12 +226,8 @@ export class StackFiles implements ObjectSource, StoredObjects {
     const files = new Set<string>()
     for (const folder of folders) {
       await setImmediate()
-      let entries: readonly TreeMember[] = []
-      try {
-        entries = this.readFolder(folder) ?? []
-      } catch {
-        // A tree that was refused must not stop the removal of others.
-      }
+      // A tree that was refused must not stop the removal of others.
+      const entries = unlessMalformed(() => this.readFolder(folder)) ?? []
       for (const entry of entries)
         if (entry.Type !== 'link' && this.sizeOf(entry.Digest) !== undefined)
           (entry.Type === 'folder' ? folders : files).add(entry.Digest)
@@ -246,7 +250,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     for (const name of await namesIn(join(this.#folder, 'objects'))) {
       const path = join(this.#folder, 'objects', name)
       if (name.endsWith('.tmp') && !this.#arriving.has(name)) await rm(path, { force: true })
-      else bytes += toBlocks((await stat(path).catch(() => undefined))?.size ?? 0)
+      else bytes += toBlocks((await stat(path).catch(ignoreErrno('ENOENT')))?.size ?? 0)
     }
     this.#usedBytes = bytes
   }

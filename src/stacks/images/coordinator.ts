@@ -5,9 +5,11 @@
 import assert from 'node:assert/strict'
 import type { BuildStep, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/base/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { canceled, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { ImageParts } from './parts.ts'
 import { deliver } from './delivery.ts'
 import { buildOnNode } from './remote-build.ts'
@@ -73,9 +75,7 @@ export class ImageCoordinator {
     }
     for (const work of works.filter(({ key }) => !this.#running.has(key))) {
       const abort = new AbortController()
-      const ended = this.#work(work, abort.signal)
-        .catch(() => undefined)
-        .finally(() => this.#parts.onNeedsChanged())
+      const ended = whenSettled(this.#work(work, abort.signal)).finally(() => this.#parts.onNeedsChanged())
       this.#running.set(work.key, { abort, ended })
     }
   }
@@ -161,7 +161,8 @@ export class ImageCoordinator {
       return await buildOnNode(this.#parts, { ...build, spec, node, releaseId, workKey: key, signal })
     } catch (error) {
       // If this call fails, the node ends the build after a while by itself.
-      if (hasCode(signal.reason, 'release-ended')) peers.call(node.id, 'build.cancel', { key }).catch(() => undefined)
+      if (hasCode(signal.reason, 'release-ended'))
+        void bestEffort('cancel a build', () => peers.call(node.id, 'build.cancel', { key }))
       if (!signal.aborted) logs.append(key, `${describeFailure(build, error)}\n`)
       throw error
     } finally {

@@ -2,18 +2,11 @@
  * The build logs of releases. The leader writes each to a file, and the other managers copy it after each build. A log
  * only grows, so the longest copy is the newest.
  */
-import {
-  appendFileSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { appendFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { listIfPresent } from '../../shared/base/read-state.ts'
 import { toPlainLines } from '../../shared/base/safe-text.ts'
 import type { ImageComponents } from './contract.ts'
 
@@ -65,12 +58,14 @@ export class BuildLogs {
 
   /** Asks the other managers to copy a log. It does not wait for them. */
   spread(key: string): void {
-    this.#components.peers.askAll('build.copy-log', { key }, { onlyManagers: true }).catch(() => undefined)
+    void bestEffort('copy a build log to the managers', () =>
+      this.#components.peers.askAll('build.copy-log', { key }, { onlyManagers: true }),
+    )
   }
 
   /** Removes the logs that are not listed, unless they were written since this time. */
   keep(keys: readonly string[], sinceMs: number): void {
-    for (const key of existsSync(this.#folder) ? readdirSync(this.#folder) : [])
+    for (const key of listIfPresent(this.#folder))
       if (!keys.includes(key) && statSync(join(this.#folder, key)).mtimeMs < sinceMs) rmSync(join(this.#folder, key))
   }
 

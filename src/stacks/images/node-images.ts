@@ -1,7 +1,8 @@
 /** What every node does for the images of releases: it fetches them, reports them, and keeps them. */
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { BUILT_PREFIX, digestIn } from '../../shared/base/built-images.ts'
-import { hasCode } from '../../shared/base/errors.ts'
+import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
 import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
@@ -75,7 +76,8 @@ export class HeldImages {
     const { images } = this.#parts
     for (const tag of listBuiltTags(images).filter(isStageTag).reverse()) {
       // A running build may use it.
-      const removed = await images.remove(tag, { force: false, prune: true }).catch(() => [])
+      const removed =
+        (await images.remove(tag, { force: false, prune: true }).catch(ignoreClass('conflict', 'not-found'))) ?? []
       if (removed.length > 0) return true
     }
     return false
@@ -113,7 +115,7 @@ export class HeldImages {
     sendMessage(socket, {})
     // The container of an ended task may still have an image. A later order names it again.
     for (const name of obsolete.filter((each) => each.startsWith(BUILT_PREFIX)))
-      await images.remove(name, { force: false, prune: true }).catch(() => undefined)
+      await bestEffort('remove an obsolete image', () => images.remove(name, { force: false, prune: true }))
     logs.keep(keys, clock.wallMs() - NEW_LOG_MS)
     await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
     await store.collect([...stacks, ...uploadScopes])

@@ -1,4 +1,5 @@
 /** Runs one build of a release on this node. */
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { toBuiltTag } from '../../shared/base/built-images.ts'
 import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import type { BuildReporter, BuildRequest } from '../../engine/build/index.ts'
@@ -119,7 +120,7 @@ async function tagStages({ images }: ImageParts, order: BuildOrder, kind: 'cache
   const tags = new Map(ids.map((id) => [toPrefix(kind) + id.slice(7, 19), id]))
   const isReplaced = (tag: string): boolean =>
     !tags.has(tag) && [kind, 'failed'].some((each) => tag.startsWith(toPrefix(each)))
-  for (const [tag, id] of tags) await images.tag(id, tag).catch(() => undefined)
+  for (const [tag, id] of tags) await bestEffort('tag a built image', () => images.tag(id, tag))
   for (const tag of listBuiltTags(images).filter(isReplaced))
-    await images.remove(tag, { force: false, prune: true }).catch(() => undefined)
+    await bestEffort('remove a replaced image', () => images.remove(tag, { force: false, prune: true }))
 }

@@ -5,6 +5,7 @@
 import { setPriority } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { NodeCondition } from '../../../proto/gen/objects.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { HeartbeatLoop, type HeartbeatTarget } from './heartbeat-loop.ts'
 
@@ -21,11 +22,8 @@ export type HeartbeatCommand =
 const NICENESS = -10
 
 function raisePriority(): void {
-  try {
-    setPriority(NICENESS)
-  } catch {
-    // Root in a container may lack this right. The thread then runs with normal priority.
-  }
+  // Root in a container may lack this privilege. The thread then runs with normal priority.
+  bestEffortSync('raise the priority of heartbeats', () => setPriority(NICENESS))
 }
 
 const port = parentPort

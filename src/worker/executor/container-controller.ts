@@ -13,7 +13,7 @@ import {
   unavailable,
 } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import { untilAborted } from '../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listTcpListeners, type TcpListener } from '../../shared/base/tcp-listeners.ts'
@@ -476,7 +476,7 @@ class ContainerController {
       container.State.Error === '' &&
       this.#task().desiredState <= TaskState.RUNNING
     ) {
-      await untilAborted(this.#startSettled.promise, signal).catch(() => undefined)
+      await whenSettled(untilAborted(this.#startSettled.promise, signal))
     }
     return id
   }

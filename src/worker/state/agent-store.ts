@@ -15,6 +15,8 @@ import {
   TaskEndpoint,
 } from '../../../proto/gen/dispatcher.ts'
 import { Config, Network, Task, TaskState, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
 
@@ -103,7 +105,7 @@ export class AgentStore {
     await this.#db.remove()
     this.#mustReopen = true
     // If the disk is full, this is written later.
-    await this.writeFacts({ nodeId }).catch(() => undefined)
+    await bestEffort("store the node's id", () => this.writeFacts({ nodeId }))
     return keptState([['fact:nodeId', text(nodeId)]])
   }
 
@@ -118,7 +120,7 @@ export class AgentStore {
   /** Closes the database. Data that still cannot be written is lost, and the managers send it again. */
   async close(): Promise<void> {
     await this.#settled()
-    await this.retry().catch(() => undefined)
+    await bestEffort("store the agent's last changes", () => this.retry())
     await this.#db.close()
   }
 
@@ -199,13 +201,11 @@ export class AgentStore {
   #write(operations: readonly Operation[], sync = true): Promise<void> {
     this.#mustSync ||= sync
     for (const operation of operations) this.#queued.set(operation.key, operation)
-    this.#next ??= (this.#writing ?? Promise.resolve())
-      .catch(() => undefined)
-      .then(() => {
-        this.#next = undefined
-        this.#writing = this.#flush()
-        return this.#writing
-      })
+    this.#next ??= whenSettled(this.#writing ?? Promise.resolve()).then(() => {
+      this.#next = undefined
+      this.#writing = this.#flush()
+      return this.#writing
+    })
     return this.#next
   }
 

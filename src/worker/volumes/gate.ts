@@ -4,7 +4,7 @@
  */
 import type { Task, Volume } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { KeyedQueue, untilAborted } from '../../shared/base/lifecycle.ts'
+import { KeyedQueue, untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Executor, TaskController } from '../executor/contract.ts'
 
 /** The other container may have no runner that would announce its end, so it is polled. */
@@ -51,7 +51,7 @@ export function withGate(executor: Executor, access: VolumeAccess, clock: Clock)
             turn.resolve(undefined)
             return startAlone(signal, launched)
           })
-          started.catch(() => undefined)
+          void whenSettled(started)
           await untilAborted(turn.promise, signal)
           await started
         },

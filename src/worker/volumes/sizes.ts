@@ -60,6 +60,7 @@ export class VolumeSizes {
       const startMs = this.#clock.monotonicMs()
       if (before !== undefined && (!before.isStale || startMs < before.dueMs)) continue
       // A volume that vanishes meanwhile needs no size.
+      // eslint-disable-next-line essaim/no-discarded-errors -- an unknown size is measured again later
       const survey = await this.#disk.measure(volume.name, signal).catch(() => before)
       const { bytes: measured = -1, fingerprint } = survey ?? {}
       signal.throwIfAborted()

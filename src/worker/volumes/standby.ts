@@ -5,7 +5,7 @@
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { ignoreNotFound, messageOf } from '../../shared/base/errors.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskImages } from '../executor/container-controller.ts'
@@ -97,7 +97,7 @@ export class Standby {
     const { images, clock } = this.#components
     const { image, registryAuth, ticket } = watched.need
     const { signal } = watched.dropped
-    watched.imageId = (await images.ensure(image, { policy: 'never' }).catch(() => undefined))?.id
+    watched.imageId = (await images.ensure(image, { policy: 'never' }).catch(ignoreNotFound))?.id
     if (watched.imageId === undefined) {
       if (clock.monotonicMs() < watched.dueMs) return
       // An image was removed just now. The leader sends the credentials when it knows that.

@@ -11,7 +11,15 @@ import { dirname } from 'node:path'
 import { Duplex } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
-import { failedPrecondition, messageOf, systemErrorCode, unavailable, hasCode } from '../../../shared/base/errors.ts'
+import {
+  failedPrecondition,
+  ignoreErrno,
+  ignoreFailedLookup,
+  messageOf,
+  systemErrorCode,
+  unavailable,
+  hasCode,
+} from '../../../shared/base/errors.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
 import {
   asUser,
@@ -118,9 +126,11 @@ async function createConfinement(address: TargetAddress, target: BackupTarget): 
 
 /** Returns a hosts file for a name such as `nas.local`. The sandbox cannot ask the host's services for such names. */
 async function resolveLocalName(host: string): Promise<Readonly<Record<string, string>>> {
-  const found = /^[\w-]+(\.local)?$/i.test(host) ? await lookup(host, { all: true }).catch(() => []) : []
+  const found = /^[\w-]+(\.local)?$/i.test(host)
+    ? ((await lookup(host, { all: true }).catch(ignoreFailedLookup)) ?? [])
+    : []
   if (found.length === 0) return {}
-  const known = await readFile('/etc/hosts', 'utf8').catch(() => '')
+  const known = (await readFile('/etc/hosts', 'utf8').catch(ignoreErrno('ENOENT'))) ?? ''
   return { '/etc/hosts': found.map(({ address }) => `${address} ${host}\n`).join('') + known }
 }
 

@@ -5,6 +5,7 @@
 import type { handleServerStreamingCall, handleUnaryCall, Metadata } from '@grpc/grpc-js'
 import { once } from 'node:events'
 import { canceled, EssaimError, messageOf } from '../../../shared/base/errors.ts'
+import { whenSettled } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { CallFailure, failure } from './failure.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
@@ -41,7 +42,7 @@ export function streamed<Request, Response>(
     const context = served(call)
     const write = async (response: Response): Promise<void> => {
       if (context.signal.aborted || call.write(response)) return
-      await once(call, 'drain', { signal: context.signal }).catch(() => undefined)
+      await whenSettled(once(call, 'drain', { signal: context.signal }))
     }
     // The client has disconnected: nobody can receive the error.
     call.on('error', () => undefined)

@@ -24,6 +24,7 @@ import protobuf from 'protobufjs/minimal.js'
 import { Packet, Packet_Type } from '../../../../proto/gen/buildkit_session.ts'
 import { internalError, invalidArgument, resourceExhausted, systemErrorCode } from '../../../shared/base/errors.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
+import { readRecord } from '../../../shared/base/read-state.ts'
 import { FileWriter, sealTree } from '../../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
@@ -138,13 +139,9 @@ const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'ut
  */
 async function takeEntries(destination: string): Promise<SavedTransfer | undefined> {
   const file = entriesFile(destination)
-  try {
-    const saved = JSON.parse(readFileSync(file, 'utf8')) as SavedTransfer
-    renameSync(file, `${file}.new`)
-    if (saved.boot === bootId()) return saved
-  } catch {
-    // This is the first transfer, or the last one was interrupted.
-  }
+  const saved = readRecord(file, (text) => JSON.parse(text) as SavedTransfer).value
+  if (saved) renameSync(file, `${file}.new`)
+  if (saved?.boot === bootId()) return saved
   for (const name of await readdir(destination)) await rm(join(destination, name), { recursive: true, force: true })
   return undefined
 }

@@ -20,6 +20,7 @@ import {
 } from '../../../../proto/gen/buildkit.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../../../shared/base/durable-file.ts'
 import { failedPrecondition, messageOf, notFound, notImplemented, hasClass } from '../../../shared/base/errors.ts'
+import { readRecord } from '../../../shared/base/read-state.ts'
 import { withoutCredentials } from '../../../shared/base/urls.ts'
 import { streamed, unary, type BuildkitParts } from './calls.ts'
 import { CallCancelled } from './failure.ts'
@@ -150,7 +151,7 @@ export class BuildHistory {
     mkdirSync(folder, { recursive: true, mode: 0o700 })
     removeUnfinishedSync(folder)
     const paths = readdirSync(folder).map((name) => join(folder, name))
-    const records = paths.flatMap((path) => (path.endsWith(LOG_ENDING) ? [] : (readRecord(path) ?? [])))
+    const records = paths.flatMap((path) => (path.endsWith(LOG_ENDING) ? [] : (readCompleted(path) ?? [])))
     const kept = new Set(records.flatMap(({ ref }) => [this.#pathOf(ref), this.#pathOf(ref) + LOG_ENDING]))
     for (const path of paths) if (!kept.has(path)) rmSync(path)
     return records.sort((left, right) => (left.createdAt?.seconds ?? 0) - (right.createdAt?.seconds ?? 0))
@@ -167,13 +168,9 @@ export class BuildHistory {
   }
 }
 
-function readRecord(path: string): BuildHistoryRecord | undefined {
-  try {
-    const record = BuildHistoryRecord.decode(readFileSync(path))
-    return record.completedAt && record
-  } catch {
-    return undefined
-  }
+function readCompleted(path: string): BuildHistoryRecord | undefined {
+  const record = readRecord(path, (_, bytes) => BuildHistoryRecord.decode(bytes)).value
+  return record?.completedAt && record
 }
 
 /** Misses a URL that a command has written in several parts. */

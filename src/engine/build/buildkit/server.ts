@@ -31,7 +31,7 @@ import {
   notImplemented,
   unavailable,
 } from '../../../shared/base/errors.ts'
-import { untilAborted } from '../../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../../shared/base/lifecycle.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
 import { ClientFiles, contextOf, fetchCredentials, readSecret, sshAgentOf } from './client-files.ts'
@@ -157,7 +157,7 @@ export class BuildkitServer {
       ended: Promise.withResolvers(),
     }
     // A rejection may come when nobody waits for this promise. It must not end the process.
-    job.asked.promise.catch(() => undefined)
+    void whenSettled(job.asked.promise)
     signal.addEventListener('abort', () => job.asked.reject(signal.reason), { once: true })
     this.#jobs.add(request.ref, job)
     try {
@@ -347,6 +347,7 @@ const HEALTH_TIMEOUT_MS = 60_000
  * the connection open after a build, and expect the engine to notice.
  */
 async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
+  // eslint-disable-next-line essaim/no-discarded-errors -- every error closes the session
   try {
     for (;;) {
       await sleep(clock, HEALTH_PERIOD_MS, session.signal)

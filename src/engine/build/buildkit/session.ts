@@ -11,7 +11,14 @@ import {
   type IncomingHttpHeaders,
 } from 'node:http2'
 import type { Duplex } from 'node:stream'
-import { resourceExhausted, internalError, notFound, notImplemented, unavailable } from '../../../shared/base/errors.ts'
+import {
+  resourceExhausted,
+  internalError,
+  notFound,
+  notImplemented,
+  unavailable,
+  unlessMalformed,
+} from '../../../shared/base/errors.ts'
 
 /** Size limit of one message. Clients send files in parts of 32 KiB, and archives in parts of 3 MiB. */
 const MAX_MESSAGE_BYTES = 16 << 20
@@ -208,9 +215,5 @@ async function* read(
 
 /** Decodes a percent-encoded message. Returns it unchanged if the encoding is invalid. */
 function decoded(message: string): string {
-  try {
-    return decodeURIComponent(message)
-  } catch {
-    return message
-  }
+  return unlessMalformed(() => decodeURIComponent(message)) ?? message
 }

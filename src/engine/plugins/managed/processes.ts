@@ -6,13 +6,14 @@
  *     <exec-root>/plugins/<id>/sockets/      /run/docker/plugins in the plugin
  *     <exec-root>/plugins/<id>/process.json  written last; without it, the start was interrupted
  */
-import { chownSync, existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
+import { chownSync, mkdirSync, readFileSync, statSync } from 'node:fs'
 import { copyFile, truncate } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import { sleep, type Clock } from '../../../shared/base/clock.ts'
 import { writeDurablySync } from '../../../shared/base/durable-file.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { pathExists } from '../../../shared/base/read-state.ts'
 import type { ContainerHost } from '../../contract.ts'
 import { refuseSystemFolder } from '../../create/system-folders.ts'
 import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../../runtime/container/index.ts'
@@ -92,7 +93,7 @@ export class PluginProcesses {
 
   /** Ends a plugin, and removes what any earlier run has left. Its volumes stay mounted. */
   async end(id: string, graceMs = STOP_MS): Promise<void> {
-    if (!existsSync(this.#bundle(id))) return
+    if (!pathExists(this.#bundle(id))) return
     const process = this.#process(id)
     if (process) {
       signalProcess(process, 'SIGTERM')
@@ -171,7 +172,7 @@ export class PluginProcesses {
 
   #process(id: string): ProcessIdentity | undefined {
     const file = this.#bundle(id, 'process.json')
-    return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as ProcessIdentity) : undefined
+    return pathExists(file) ? (JSON.parse(readFileSync(file, 'utf8')) as ProcessIdentity) : undefined
   }
 
   async #until(isDone: () => boolean, limitMs: number, signal?: AbortSignal): Promise<void> {

@@ -7,12 +7,13 @@
  *     <data-root>/plugins/<id>/propagated-mount/  outlives upgrades; volume plugins keep data here
  *     <data-root>/plugins/<id>/log
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { removeDurably, writeDurably } from '../../../shared/base/durable-file.ts'
 import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../../shared/base/ids.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { listIfPresent, pathExists } from '../../../shared/base/read-state.ts'
 import { detachMount } from '../../../runtime/container/index.ts'
 import { mountPointsBelow } from '../../../runtime/layers/index.ts'
 import { syncFilesystem } from '../../../runtime/layers/linux/syscalls.ts'
@@ -44,12 +45,12 @@ export class PluginRecords {
 
   /** Reads the records, and deletes what interrupted changes have left. */
   async load(logger: Logger): Promise<void> {
-    const ids = existsSync(this.#root) ? readdirSync(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name)) : []
+    const ids = listIfPresent(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name))
     // A folder with config.json is a plugin of a dockerd that has used this data root.
-    for (const id of ids.filter((each) => !existsSync(this.path(each, 'config.json')))) {
+    for (const id of ids.filter((each) => !pathExists(this.path(each, 'config.json')))) {
       try {
         const file = this.path(id, RECORD)
-        if (existsSync(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
+        if (pathExists(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
         await this.#tidy(id)
       } catch (error) {
         logger.warn({ folder: this.path(id), error: messageOf(error) }, 'skipping a plugin whose folder is damaged')
@@ -104,7 +105,7 @@ export class PluginRecords {
 
 /** Unmounts and deletes a folder. It never deletes through a mount, which may be a user's network storage. */
 export async function removeFolder(folder: string): Promise<void> {
-  if (!existsSync(folder)) return
+  if (!pathExists(folder)) return
   const real = realpathSync(folder)
   for (const path of mountPointsBelow(real)) detachMount(path)
   const [left] = mountPointsBelow(real)

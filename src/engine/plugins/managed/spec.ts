@@ -1,7 +1,8 @@
 /** Describes the container of a managed plugin. It is confined like any container, plus the granted privileges. */
-import { existsSync, lstatSync, mkdirSync, statSync } from 'node:fs'
+import { lstatSync, mkdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { invalidArgument } from '../../../shared/base/errors.ts'
+import { pathExists } from '../../../shared/base/read-state.ts'
 import type { PluginConfig, PluginMount, PluginSettings } from '../../../shared/api-types/plugins.ts'
 import { deviceNumbers, grantedDevices } from '../../lifecycle/devices.ts'
 import type { OciNamespace } from '../../../runtime/oci/runtime-spec.ts'
@@ -113,7 +114,7 @@ function ownMounts({ Network, PropagatedMount }: PluginConfig, paths: PluginPath
     destination,
     readOnly: false,
   })
-  const nameFiles = Network.Type === 'host' ? ['/etc/hosts', '/etc/resolv.conf'].filter(existsSync) : []
+  const nameFiles = Network.Type === 'host' ? ['/etc/hosts', '/etc/resolv.conf'].filter(pathExists) : []
   return [
     folder(paths.sockets, '/run/docker/plugins'),
     ...(PropagatedMount === '' ? [] : [{ ...folder(paths.propagated, PropagatedMount), propagation: 'rshared' }]),
@@ -142,7 +143,7 @@ function grantedMount({
     ]
   if (source === '') return []
   if (source !== null && resolve(source) === DOCKER_STATE) mkdirSync(DOCKER_STATE, { recursive: true, mode: 0o700 })
-  if (source?.startsWith('/') !== true || !existsSync(source))
+  if (source?.startsWith('/') !== true || !pathExists(source))
     throw invalidArgument(
       'bad-plugin-setting',
       `${Name || destination}.source must be an existing absolute path, not "${source ?? ''}"`,

@@ -1,5 +1,5 @@
 /** The calls that managers make to a network plugin with the scope `global`. Source: moby, libnetwork/drivers/remote. */
-import { hasCode, invalidArgument } from '../../../shared/base/errors.ts'
+import { hasCode, ignoreFailedRequest, invalidArgument } from '../../../shared/base/errors.ts'
 import type { NetworkDefinition } from '../../../overlay/contract.ts'
 import { callPlugin, type PluginAddress } from '../call.ts'
 import type { PluginDirectory } from '../directory.ts'
@@ -24,7 +24,7 @@ export class GlobalDrivers {
    */
   async isGlobal(driver: string): Promise<boolean> {
     // Creating the network reports a missing plugin. For a network of the cluster, other nodes may have it.
-    const plugin = await this.#directory.find('networkdriver', driver).catch(() => undefined)
+    const plugin = await this.#directory.find('networkdriver', driver).catch(ignoreFailedRequest)
     if (plugin === undefined || (await this.#directory.call('networkdriver', driver, GET_SCOPE)).Scope !== 'global')
       return false
     if (this.#directory.isManaged(driver)) return true

@@ -10,7 +10,13 @@
  * snapshot.
  */
 import { createCipheriv, createDecipheriv, hkdfSync, type CipherGCM } from 'node:crypto'
-import { dataLoss, failedPrecondition, invalidArgument, permissionDenied } from '../../../shared/base/errors.ts'
+import {
+  dataLoss,
+  failedPrecondition,
+  invalidArgument,
+  permissionDenied,
+  unlessMalformed,
+} from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 
 const MAGIC = Buffer.from('ESSAIMBK')
@@ -152,11 +158,7 @@ class RecordReader {
   #open(body: Buffer, last: boolean): Buffer | undefined {
     const decipher = createDecipheriv(ALGORITHM, this.#key, nonce(this.number, last)).setAAD(this.#header)
     decipher.setAuthTag(body.subarray(-TAG_BYTES))
-    try {
-      return Buffer.concat([decipher.update(body.subarray(0, -TAG_BYTES)), decipher.final()])
-    } catch {
-      return undefined
-    }
+    return unlessMalformed(() => Buffer.concat([decipher.update(body.subarray(0, -TAG_BYTES)), decipher.final()]))
   }
 }
 

@@ -63,7 +63,7 @@ export class CertificateFiles {
   }
 
   #read(name: string): string | undefined {
-    return readWithSpare(path.join(this.#dir, name))
+    return readWithSpare(path.join(this.#dir, name), (text) => /^-----END [A-Z ]+-----/m.test(text))
   }
 
   /**

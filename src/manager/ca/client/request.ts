@@ -8,6 +8,7 @@ import {
   messageOf,
   permissionDenied,
   unavailable,
+  unlessMalformed,
 } from '../../../shared/base/errors.ts'
 import { CAService, type CertificateStatus } from '../../../../proto/gen/ca.ts'
 import type { NodeAvailability } from '../../../../proto/gen/objects.ts'
@@ -146,11 +147,7 @@ function checkClock(managerMs: number, ownMs: number): void {
 }
 
 function rootDigestOrEmpty(rootCaPem: string): string {
-  try {
-    return rootDigest(rootCaPem)
-  } catch {
-    return ''
-  }
+  return unlessMalformed(() => rootDigest(rootCaPem)) ?? ''
 }
 
 async function issue(

@@ -6,6 +6,7 @@
  * conditions). A manager with a valid certificate can depose leaders, become leader itself and replace uncommitted
  * entries. But it must not crash another manager, nor make it lose or miscount stored entries.
  */
+import { unlessMalformed } from '../../../shared/base/errors.ts'
 import { decodeChange } from './configuration.ts'
 import type { Entry, Message, SnapshotMeta } from './types.ts'
 import type { RaftCore } from './core.ts'
@@ -98,12 +99,7 @@ function implausibleEntries({ type, term, index, logTerm, entries }: Message): s
  * skipped, and the process would end at every start. So it is refused, and this member falls behind.
  */
 function isReadable({ data }: Entry): boolean {
-  try {
-    decodeChange(data)
-    return true
-  } catch {
-    return false
-  }
+  return unlessMalformed(() => decodeChange(data)) !== undefined
 }
 
 function implausibleSnapshot({ type, term, snapshot }: Message): string | undefined {

@@ -1,4 +1,5 @@
 /** The main loop of a Raft node: passes inputs to the core and executes the work that the core returns. */
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { failedPrecondition, internalError, messageOf } from '../../../shared/base/errors.ts'
 import type { Timer } from '../../../shared/base/clock.ts'
 import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
@@ -197,7 +198,7 @@ export class RaftDriver implements RaftNode {
     this.#failAll(stopped())
     const cause = error instanceof Error ? error : new Error(messageOf(error))
     this.components.events.onFatal(cause)
-    void this.components.transport.stop().catch(() => undefined)
+    void bestEffort('stop the Raft transport', () => this.components.transport.stop())
   }
 
   // Inputs.

@@ -137,6 +137,7 @@ export class RaftPeers {
     const asked = (): void => {
       this.#isAsking = false
     }
+    // eslint-disable-next-line essaim/no-discarded-errors -- the peer asks again
     this.#host.readIndex().then(() => {
       asked()
       if (!this.#isMember(raftId)) this.#host.components.transport.notifyRemoved(raftId)

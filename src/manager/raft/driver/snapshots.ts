@@ -2,8 +2,9 @@
  * Snapshots: takes them of this node's state, sends them to followers that are far behind, and receives them from a
  * leader.
  */
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
-import { SerialQueue } from '../../../shared/base/lifecycle.ts'
+import { SerialQueue, whenSettled } from '../../../shared/base/lifecycle.ts'
 import type { RaftConfiguration, Message, RaftCore, SnapshotMeta } from '../core/index.ts'
 import { SnapshotReader, SnapshotWriter, snapshotIndexes, snapshotName, type LogStore } from '../log/index.ts'
 import type { RaftKeys, RaftTuning } from '../contract.ts'
@@ -242,13 +243,13 @@ export class RaftSnapshots {
   async stop(): Promise<void> {
     for (const abort of this.#sending.values()) abort.abort(new Error('this manager is stopping'))
     await this.#giveUpIncoming()
-    await this.#taking?.catch(() => undefined)
+    await whenSettled(this.#taking)
   }
 
   /** Abandons the snapshot being received. Its sender starts again from the beginning. */
   async #giveUpIncoming(): Promise<void> {
     const incoming = this.#incoming
     this.#incoming = undefined
-    await incoming?.queue.run(() => incoming.writer.abort()).catch(() => undefined)
+    await bestEffort('discard an incomplete snapshot', () => incoming?.queue.run(() => incoming.writer.abort()))
   }
 }

@@ -11,6 +11,7 @@
  */
 import { createCipheriv, createDecipheriv, createHmac, createSecretKey, hkdfSync, type KeyObject } from 'node:crypto'
 import { crc32 } from 'node:zlib'
+import { unlessMalformed } from '../../../shared/base/errors.ts'
 import type { RaftKeys } from '../contract.ts'
 
 export const HEADER_BYTES = 80
@@ -123,14 +124,12 @@ export class RecordCipher {
     if (record.readUInt32LE(4) !== recordCrc(record)) return undefined
     const decipher = createDecipheriv('aes-256-gcm', this.#key, this.#nonce(offset))
     decipher.setAuthTag(record.subarray(record.length - TAG_BYTES))
-    try {
+    // The tag is wrong if the record was written with another key or was modified.
+    return unlessMalformed(() => {
       const plaintext = decipher.update(record.subarray(RECORD_HEAD, record.length - TAG_BYTES))
       decipher.final()
       return { plaintext, end: offset + record.length }
-    } catch {
-      // The tag is wrong: the record was written with another key or was modified.
-      return undefined
-    }
+    })
   }
 }
 

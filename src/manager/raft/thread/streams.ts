@@ -1,4 +1,5 @@
 /** Sends async iterables of chunks over a message port. The reader requests each chunk. */
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { errorFromWire, errorToWire, type StreamMessage } from './protocol.ts'
 
 type Post = (message: StreamMessage, transfer: readonly ArrayBuffer[]) => void
@@ -76,11 +77,8 @@ export class ChunkStreams {
   async #cancel(stream: number): Promise<void> {
     const serving = this.#serving.get(stream)
     this.#serving.delete(stream)
-    try {
-      await serving?.return?.()
-    } catch {
-      // The reader has stopped, so there is no one to report the error to.
-    }
+    // The reader has stopped, so there is no one to report the error to.
+    await bestEffort('close a stream', async () => serving?.return?.())
   }
 
   /** Ends all streams, because the other side has stopped. */

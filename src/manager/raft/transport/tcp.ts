@@ -285,6 +285,7 @@ class TcpTransport implements Transport {
       return this.#events.openSnapshot(message)
     }
     const refused = (why: string): void => this.#logRefusal(socket.remoteAddress ?? '', why)
+    // eslint-disable-next-line essaim/no-discarded-errors -- the sender retries
     void receiveSnapshotFrom(socket, bodies, reader, open, refused).catch(() => socket.destroy())
   }
 

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { GitSource, PreviewSettings, type StoredUser } from '../../../../proto/gen/objects.ts'
 import { recordsAuthors } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
-import { invalidArgument } from '../../../shared/base/errors.ts'
+import { invalidArgument, unlessMalformed } from '../../../shared/base/errors.ts'
 import { Glob } from '../../../shared/base/glob.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -139,11 +139,7 @@ function toOtherRepository(current: GitSource, url: string, isSsh: boolean): Git
 }
 
 function isCertificate(pem: string): boolean {
-  try {
-    return new X509Certificate(pem).raw.length > 0
-  } catch {
-    return false
-  }
+  return unlessMalformed(() => new X509Certificate(pem).raw.length > 0) ?? false
 }
 
 /** Returns undefined if the update turns the previews off. */

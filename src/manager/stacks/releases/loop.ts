@@ -1,9 +1,10 @@
 /** The leader's loop that carries out, records and forgets releases. All of its state is in the store. */
 import type { LogsReply, LogsRequest } from '../../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
-import { untilAborted } from '../../../shared/base/lifecycle.ts'
+import { untilAborted, whenSettled } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { shorten } from '../../history/changes.ts'
@@ -229,9 +230,9 @@ export class ReleaseLoop extends RoundLoop {
     if (newest.failedTaskId === '' || newest.lastLines !== undefined || this.#reading.has(newest.id)) return
     this.#reading.add(newest.id)
     // If this fails, the leadership is lost, and the next leader reads the log.
-    void this.#keepLastLines(newest, signal)
-      .catch(() => undefined)
-      .finally(() => this.#reading.delete(newest.id))
+    void bestEffort("keep a task's last log lines", () => this.#keepLastLines(newest, signal)).finally(() =>
+      this.#reading.delete(newest.id),
+    )
   }
 
   /** Returns undefined if the node has not sent the log. */
@@ -250,7 +251,7 @@ export class ReleaseLoop extends RoundLoop {
     }
     const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0 }
     const reading = this.#components.logs.logs({ serviceIds: [], taskIds: [taskId], options }, { write }, { signal })
-    await untilAborted(reading, signal).catch(() => undefined)
+    await whenSettled(untilAborted(reading, signal))
     return read.isWhole || read.text !== '' ? read.text : undefined
   }
 

@@ -4,7 +4,7 @@ import { statSync } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
-import { deadlineExceeded, systemErrorCode } from '../../../shared/base/errors.ts'
+import { deadlineExceeded, isSystemError, messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
 import { openLogFiles } from '../../../runtime/log/files.ts'
 import { LOOK_BACK_BYTES } from '../../../runtime/log/messages.ts'
@@ -189,13 +189,14 @@ class FileReader {
 
   async *#readFiles(files: LogFile[]): AsyncGenerator<BlockText> {
     for (const file of this.#inReadingOrder(files)) {
-      let damages = 0
-      yield* this.#readBlocks(file, () => void (damages += 1))
-      if (damages > 0) await this.#send({ problem: `a log file of task ${file.taskId} is damaged` })
+      const errors: unknown[] = []
+      yield* this.#readBlocks(file, (error) => void errors.push(error))
+      const fault = isSystemError(errors[0]) ? `cannot be read: ${messageOf(errors[0])}` : 'is damaged'
+      if (errors.length > 0) await this.#send({ problem: `a log file of task ${file.taskId} ${fault}` })
     }
   }
 
-  async *#readBlocks(file: LogFile, onDamage: () => undefined): AsyncGenerator<BlockText> {
+  async *#readBlocks(file: LogFile, onFailure: (error: unknown) => undefined): AsyncGenerator<BlockText> {
     let handle: FileHandle | undefined
     try {
       const opened = await file.open()
@@ -210,13 +211,13 @@ class FileReader {
         const isAtEdge = index === 0 || (hasParts && index >= blocks.length - 2)
         const isWanted = isAtEdge || (isCovered && this.#mayMatch(block))
         reading.push(
-          isWanted ? block.read().then((text) => ({ text, hasParts }), onDamage) : Promise.resolve(undefined),
+          isWanted ? block.read().then((text) => ({ text, hasParts }), onFailure) : Promise.resolve(undefined),
         )
         if (opened.encoding === '' || reading.length > BLOCKS_AHEAD) yield await reading.shift()
       }
       for (const block of reading) yield await block
-    } catch {
-      onDamage()
+    } catch (error) {
+      onFailure(error)
       yield undefined
     } finally {
       await handle?.close()

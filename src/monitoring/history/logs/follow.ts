@@ -3,7 +3,7 @@ import type { LogsReply, LogsRequest, ServiceSelector } from '../../../../proto/
 import type { LogLine } from '../../../../proto/gen/dispatcher.ts'
 import type { Task } from '../../../../proto/gen/objects.ts'
 import type { LogLineJson, LogSearchMessage } from '../../../shared/api-types/logs.ts'
-import { unavailable } from '../../../shared/base/errors.ts'
+import { ignoreFailedRequest, unavailable } from '../../../shared/base/errors.ts'
 import { formatTimestampNs } from '../../../runtime/log/format.ts'
 import type { JobReport, LineFilter, StoredService } from './contract.ts'
 import { readJsonLines, type LogJobs } from './jobs.ts'
@@ -57,7 +57,7 @@ export async function* followLines(
     if (tasks.size > MAX_KNOWN_TASKS) tasks.clear()
     for (const { taskId: reference, serviceId } of reply.lines) {
       if (tasks.has(reference)) continue
-      const task = await control.getTask({ reference }, signal).catch(() => undefined)
+      const task = await control.getTask({ reference }, signal).catch(ignoreFailedRequest)
       const Service = task?.serviceAnnotations?.name ?? names.get(serviceId) ?? serviceId
       tasks.set(reference, { Service, Slot: task?.slot ?? 0 })
     }

@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process'
 import type { Readable } from 'node:stream'
 import { resourceExhausted } from '../../../shared/base/errors.ts'
+import { guardSpawn } from '../../../shared/base/program.ts'
 import type { LogJob } from './contract.ts'
 
 /** Limit for the processes of one kind. Each needs about 50 MB. More are refused. */
@@ -35,19 +36,17 @@ export class LogJobs {
   start(job: LogJob, signal: AbortSignal): RunningJob {
     if (this.#running[job.kind] >= MAX_PROCESSES)
       throw resourceExhausted('logs-busy', `the node already runs ${MAX_PROCESSES} searches in logs; try again later`)
-    const child = spawn(
-      process.execPath,
-      ['--single-threaded-gc', `--max-old-space-size=${MAX_HEAP_MB}`, this.#program],
-      {
+    const child = guardSpawn(
+      spawn(process.execPath, ['--single-threaded-gc', `--max-old-space-size=${MAX_HEAP_MB}`, this.#program], {
         stdio: ['pipe', 'pipe', 'ignore'],
         env: { ...process.env, ...KEEP_FREED_MEMORY },
         killSignal: 'SIGKILL',
         timeout: job.kind === 'match' ? undefined : MAX_SEARCH_MS,
         signal,
-      },
+      }),
     )
     // The reader notices each failure, because the report `done` is missing.
-    for (const emitter of [child, child.stdin]) emitter.on('error', () => undefined)
+    child.stdin.on('error', () => undefined)
     this.#running[job.kind] += 1
     child.stdout.once('close', () => {
       this.#running[job.kind] -= 1

@@ -7,7 +7,7 @@
  */
 import { readdir, statfs, type FileHandle } from 'node:fs/promises'
 import { constants, gunzipSync } from 'node:zlib'
-import { systemErrorCode } from '../../../shared/base/errors.ts'
+import { systemErrorCode, unlessMalformed } from '../../../shared/base/errors.ts'
 import { parseTimestampNs } from '../../../runtime/log/format.ts'
 import { computeRoom } from '../../../shared/base/disk-reserve.ts'
 import type { StoredService } from './contract.ts'
@@ -77,11 +77,8 @@ export async function readFirstNs(handle: FileHandle, isGzip: boolean): Promise<
   const { buffer, bytesRead } = await handle.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
   if (bytesRead === 0) return undefined
   let head: Buffer = buffer.subarray(0, bytesRead)
-  try {
-    if (isGzip) head = gunzipSync(head, { finishFlush: constants.Z_SYNC_FLUSH })
-  } catch {
-    // A search reports the damage.
-  }
+  // A search reports a corrupt file.
+  if (isGzip) head = unlessMalformed(() => gunzipSync(head, { finishFlush: constants.Z_SYNC_FLUSH })) ?? head
   const firstNs = parseTimestampNs(head.toString('latin1', 0, head.indexOf(' ')))
   return firstNs ?? (await handle.stat({ bigint: true })).mtimeNs
 }

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import type { MissingLogs } from '../../../shared/api-types/logs.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { messageOf } from '../../../shared/base/errors.ts'
+import { whenSettled } from '../../../shared/base/lifecycle.ts'
 import { LOG_LINES } from '../../../shared/peer/calls/history.ts'
 import { parseMessage } from '../../../shared/peer/calls/index.ts'
 import type { NodeAnswer, Peers } from '../../../shared/peer/contract.ts'
@@ -61,7 +62,7 @@ export function searchNode(
     { ...filter, serviceIds: [...services.keys()] },
     { signal },
   )
-  opening.catch(() => undefined)
+  void whenSettled(opening)
   return (async function* () {
     try {
       for await (const { lines: sent = [], problem, done } of readReports(await opening, access.clock)) {

@@ -2,6 +2,7 @@
 import { stat } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { ignoreErrno } from '../../../shared/base/errors.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
 import type { StreamContext } from '../../../shared/peer/contract.ts'
 import type { NodeInventory, NodeSearch } from './contract.ts'
@@ -25,7 +26,7 @@ export async function listNodeLogs({ clock, folder, taskLogs }: NodeLogs): Promi
   const services = new Map(live.map((service) => [service.id, service]))
   for (const { folder: path, ...service } of await listServices(folder)) {
     // A file enters its folder after its last line was written.
-    const changedMs = (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
+    const changedMs = (await stat(path).catch(ignoreErrno('ENOENT')))?.mtimeMs ?? 0
     const known = services.get(service.id) ?? { ...service, archivedUntilMs: 0 }
     services.set(service.id, { ...known, archivedUntilMs: Math.max(known.archivedUntilMs, changedMs + MTIME_LAG_MS) })
   }

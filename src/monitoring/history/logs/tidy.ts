@@ -2,7 +2,9 @@
 import { statSync } from 'node:fs'
 import { open, rename, rm, rmdir, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { ignoreErrno } from '../../../shared/base/errors.ts'
 import { compressFile } from './blocks.ts'
 import type { ArchiveLimits } from './contract.ts'
 import { formatSegmentName, listNames, listServices, measureRoom, parseSegmentName, type LogSegment } from './layout.ts'
@@ -60,6 +62,7 @@ async function listFiles(archive: string): Promise<readonly FoundFile[]> {
 async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment): Promise<void> {
   const target = join(folder, formatSegmentName({ ...segment, encoding: '.zst' }))
   const part = `${target}.part`
+  // eslint-disable-next-line essaim/no-discarded-errors -- the original file stays
   try {
     await using source = await open(path)
     await using output = await open(part, 'w', 0o600)
@@ -87,5 +90,6 @@ async function deleteFiles(
   const deleted = planDeletions(files, limits)
   for (const { path } of deleted) await rm(path, { force: true, recursive: true })
   // This fails for a folder that still has files. Another empty one may be about to get its first.
-  for (const folder of new Set(deleted.map((file) => file.folder))) await rmdir(folder).catch(() => undefined)
+  for (const folder of new Set(deleted.map((file) => file.folder)))
+    await bestEffort('remove a directory of logs', () => rmdir(folder).catch(ignoreErrno('ENOTEMPTY', 'ENOENT')))
 }

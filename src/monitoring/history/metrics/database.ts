@@ -2,9 +2,10 @@
  * The SQLite files of the metrics: one for each tier, so that damage costs only that tier. All calls block, so only
  * `thread.ts` uses this. Files are open only during a call.
  */
-import { existsSync, mkdirSync, rmSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import { pathExists } from '../../../shared/base/read-state.ts'
 import { enableShrinking, isDamage } from '../sqlite.ts'
 import { AT, COLUMNS, type Sample } from './samples.ts'
 import { HOUR_MS, RETENTION_MS, TIERS, type SeriesLayer, type SeriesQuery, type Source, type Tier } from './tiers.ts'
@@ -70,7 +71,7 @@ export class MetricsDatabase {
     for (const tier of tiers.slice(Math.max(first, 0))) {
       const stepMs = Math.max(tier.stepMs, query.stepMs)
       const endMs = Math.min(query.endMs, Math.floor(coveredFromMs / stepMs) * stepMs)
-      if (endMs <= query.startMs || !existsSync(join(this.#folder, tier.file))) continue
+      if (endMs <= query.startMs || !pathExists(join(this.#folder, tier.file))) continue
       const layer = this.#use(tier, (db) => readLayer(db, tier, nodeId, { ...query, stepMs, endMs }))
       if (layer === undefined) continue
       layers.push(layer)

@@ -12,6 +12,7 @@ import { toTrustMaterial, type TrustMaterial } from '@sigstore/verify'
 import { BaseFetcher, Updater, type Fetcher } from 'tuf-js'
 import { DownloadHTTPError } from 'tuf-js/dist/error.js'
 import type { Dispatcher } from 'undici'
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { messageOf, notFound, unavailable } from '../../../shared/base/errors.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
@@ -84,7 +85,7 @@ export class TrustRoots {
       return { ...cached, warning: `the trust root comes from the cache: ${warning}` }
     } finally {
       timer.clear()
-      dispatcher.destroy().catch(() => undefined)
+      void bestEffort('close the connections to Sigstore', () => dispatcher.destroy())
     }
   }
 
@@ -94,6 +95,7 @@ export class TrustRoots {
     const options = { metadataDir: cache, metadataBaseUrl: url, targetDir, targetBaseUrl: `${url}/targets` }
     mkdirSync(targetDir, { recursive: true, mode: 0o700 })
     let updater: Updater
+    // eslint-disable-next-line essaim/no-discarded-errors -- the built-in root is always valid
     try {
       updater = new Updater({ ...options, fetcher, forceCache })
     } catch {

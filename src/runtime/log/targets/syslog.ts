@@ -1,7 +1,7 @@
 /** Sends lines to a syslog server over a Unix socket, UDP, TCP or TLS. */
-import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { pathExists } from '../../../shared/base/read-state.ts'
 import type { ServerAddress } from '../options.ts'
 import { formatTimestampNs } from '../format.ts'
 import type { LogMessage, LogOrigin, LogTarget } from './contract.ts'
@@ -44,7 +44,7 @@ export class SyslogTarget implements LogTarget {
 }
 
 function localAddress(): ServerAddress {
-  const path = LOCAL_SOCKETS.find((each) => existsSync(each))
+  const path = LOCAL_SOCKETS.find((each) => pathExists(each))
   if (path === undefined) throw new Error('Unix syslog delivery error')
   return { transport: 'unixgram', path }
 }

@@ -40,7 +40,10 @@ test('a file and its spare repair each other, again and again', async () => {
   await writeWithSpare(file, 'the only key')
   for (const damaged of [file, `${file}.spare`, file]) {
     flipBit(damaged, 85)
-    assert.equal(readWithSpare(file), 'the only key')
+    assert.equal(
+      readWithSpare(file, () => true),
+      'the only key',
+    )
     assert.equal(readFileSync(file, 'utf8'), 'the only key')
   }
 })
@@ -48,8 +51,20 @@ test('a file and its spare repair each other, again and again', async () => {
 test('an edit by hand is kept, and the old text leaves the disk', async () => {
   await writeWithSpare(file, 'plain')
   writeFileSync(file, 'encrypted')
-  assert.equal(readWithSpare(file), 'encrypted')
+  assert.equal(
+    readWithSpare(file, () => true),
+    'encrypted',
+  )
   assert.doesNotMatch(readFileSync(`${file}.spare`, 'utf8'), /plain/)
+})
+
+test('an empty, cut or zeroed file is repaired from its spare, and does not overwrite it', async () => {
+  await writeWithSpare(file, '{"key":1}')
+  for (const corrupt of ['', '{"ke', '\0'.repeat(9)]) {
+    writeFileSync(file, corrupt)
+    assert.equal(readWithSpare(file), '{"key":1}')
+    assert.equal(readFileSync(file, 'utf8'), '{"key":1}')
+  }
 })
 
 test('a deleted file does not come back', async () => {
