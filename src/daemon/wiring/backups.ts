@@ -5,6 +5,7 @@ import { backupRoutes } from '../../api/routes/backups.ts'
 import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../data/backup/index.ts'
 import { Workspace } from '../../data/backup/workspace.ts'
 import type { Timer } from '../../shared/base/clock.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { VolumeOperator } from '../../worker/volumes/contract.ts'
@@ -50,9 +51,10 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     (await import('../../manager/backup/state/index.ts')).readRepositories(key, file)
   const ofState = { snapshotState, readRepositories }
   const own = { clock, logger, workspace, nodeId, ...ofState, disk: volumes.cluster, wake: () => loop.kick() }
-  let loaded: Promise<Backups> | undefined
-  const load = (): Promise<Backups> =>
-    (loaded ??= import('../../data/backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })))
+  const backups = new Lazy<Backups>(() =>
+    import('../../data/backup/index.ts').then(({ createBackups }) => createBackups({ ...needs, ...own })),
+  )
+  const { load } = backups
   const coordinatorOf = ({ settings }: BackupOverview): string =>
     settings?.target?.nodeId || (swarm.status().managerState?.leaderNodeId ?? '')
   const peek = async (signal: AbortSignal) =>
@@ -66,7 +68,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     timer?.clear()
     const overview = await peek(signal)
     if (!overview?.settings?.enabled || overview.readOnly || coordinatorOf(overview) !== nodeId())
-      return (await loaded)?.coordinator.resign()
+      return (await backups.ifLoaded())?.coordinator.resign()
     const untilDueMs = (await load()).coordinator.advance(overview)
     timer = clock.after(Math.min(untilDueMs, ACTIVE_PERIOD_MS), () => loop.kick())
   }
@@ -96,7 +98,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
       stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
       await loop.stop()
       timer?.clear()
-      await (await loaded)?.coordinator.resign()
+      await (await backups.ifLoaded())?.coordinator.resign()
     },
     routes: backupRoutes({
       control,

@@ -4,6 +4,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { logRoutes } from '../../api/routes/logs.ts'
 import type { ContainerEngine, TaskLog } from '../../engine/contract.ts'
 import { LogArchive, LogJobs, type ClusterLogs } from '../../monitoring/history/logs/index.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import type { DiskCollection } from '../disk/collection.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -39,11 +40,11 @@ export function createLogPart(
   const loadNode = () => import('../../monitoring/history/logs/node-search.ts')
   peers.onCall('logs.list', async () => (await loadNode()).listNodeLogs(node))
   peers.onStream('logs.search', async (request, context) => (await loadNode()).searchNodeLogs(node, request, context))
-  let loaded: Promise<ClusterLogs> | undefined
-  const cluster = (): Promise<ClusterLogs> =>
-    (loaded ??= import('../../monitoring/history/logs/cluster-search.ts').then(
+  const cluster = new Lazy<ClusterLogs>(() =>
+    import('../../monitoring/history/logs/cluster-search.ts').then(
       ({ ClusterSearch }) => new ClusterSearch({ clock, control, jobs, peers }),
-    ))
+    ),
+  ).load
   return {
     start: () => archive.start(),
     stop: () => archive.stop(),

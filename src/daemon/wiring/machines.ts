@@ -7,6 +7,7 @@ import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
 import { createStartProbe, type StartProbeComponents } from '../../engine/start-probe.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import type { Peers, StreamContext } from '../../shared/peer/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
@@ -42,8 +43,7 @@ export function createMachinesPart(
     runsContainers: () => engine.counts().running > 0,
     proxyProblem: async () => (await proxy.report()).Problem,
   }
-  let loaded: Promise<ThisMachine> | undefined
-  const machine = (): Promise<ThisMachine> => (loaded ??= code().then(({ ThisMachine }) => new ThisMachine(own)))
+  const machine = new Lazy<ThisMachine>(() => code().then(({ ThisMachine }) => new ThisMachine(own))).load
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'

@@ -6,6 +6,7 @@ import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
 import type { ResourceAmounts } from '../../shared/api-types/metrics.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ClusterMetrics } from '../../api/routes/metrics.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { MetricsRecorder, NodeSamples, readMachine, type TaskReading } from '../../monitoring/history/metrics/index.ts'
@@ -45,11 +46,11 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
     const { name: service = '', id: serviceId = '', stack = '' } = owner.kind === 'service' ? owner : {}
     recorder.sampler.countRequest({ kind: 'route', name, service, serviceId, stack }, request)
   })
-  let loading: Promise<ClusterMetrics> | undefined
-  const load = (): Promise<ClusterMetrics> =>
-    (loading ??= import('../../api/routes/metrics.ts').then(
+  const { load } = new Lazy<ClusterMetrics>(() =>
+    import('../../api/routes/metrics.ts').then(
       ({ ClusterMetrics }) => new ClusterMetrics({ clock: basics.clock, control, peers, recorder }),
-    ))
+    ),
+  )
   return {
     samples,
     routes: [

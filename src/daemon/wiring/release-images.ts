@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
 import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
@@ -52,11 +53,10 @@ export function createReleaseImagesPart(
     isolatedNetwork: () => networkChanges.run(() => ensureBuildNetwork(plane)),
     onNeedsChanged: () => keeping.kick(),
   }
-  let loaded: Promise<ReleaseImageWork> | undefined
-  const load: Load = () =>
-    (loaded ??= import('../../stacks/images/index.ts').then(({ createReleaseImages }) =>
-      createReleaseImages(components),
-    ))
+  const releaseImages = new Lazy<ReleaseImageWork>(() =>
+    import('../../stacks/images/index.ts').then(({ createReleaseImages }) => createReleaseImages(components)),
+  )
+  const { load } = releaseImages
   const { watching, keeping } = createLoops(components, swarm, load)
   serveCalls(peers, load)
   const hasFiles = (): boolean => pathExists(join(dataRoot, 'build', 'files'))
@@ -77,7 +77,7 @@ export function createReleaseImagesPart(
     },
     async stop() {
       await Promise.all([watching.stop(), keeping.stop()])
-      await (await loaded)?.builds.stop()
+      await (await releaseImages.ifLoaded())?.builds.stop()
     },
     routes: releaseBuildRoutes({
       control,

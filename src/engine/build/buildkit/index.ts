@@ -3,12 +3,13 @@
  * the first call.
  */
 import type { Duplex } from 'node:stream'
+import { Lazy } from '../../../shared/base/lazy.ts'
 import type { BuildkitServer } from './server.ts'
 import type { BuildkitParts } from './calls.ts'
 
 export class Buildkit {
   readonly #parts: BuildkitParts
-  #server: Promise<BuildkitServer> | undefined
+  readonly #server = new Lazy(async () => new (await import('./server.ts')).BuildkitServer(this.#parts))
 
   constructor(parts: BuildkitParts) {
     this.#parts = parts
@@ -16,29 +17,25 @@ export class Buildkit {
 
   /** Serves a client's gRPC calls on a connection that was upgraded to HTTP/2. */
   async serve(connection: Duplex): Promise<void> {
-    const server = await this.#loaded()
+    const server = await this.#server.load()
     server.serve(connection)
   }
 
   /** See `BuildkitServer.attach`. */
   async attach(...parameters: Parameters<BuildkitServer['attach']>): Promise<void> {
-    const server = await this.#loaded()
+    const server = await this.#server.load()
     await server.attach(...parameters)
   }
 
   /** See `BuildkitServer.build`. */
   async build(...parameters: Parameters<BuildkitServer['build']>): Promise<string> {
-    const server = await this.#loaded()
+    const server = await this.#server.load()
     return await server.build(...parameters)
   }
 
   /** Stops the server. Call this after the builder has stopped. */
   async stop(): Promise<void> {
-    const server = await this.#server
+    const server = await this.#server.ifLoaded()
     server?.stop()
-  }
-
-  #loaded(): Promise<BuildkitServer> {
-    return (this.#server ??= import('./server.ts').then(({ BuildkitServer: Server }) => new Server(this.#parts)))
   }
 }
