@@ -20,6 +20,7 @@ STEPS=(
   sim fuzz chaos chaos-replicated seeded traefik haproxy-3 escape-runc escape-unchecked apps apps-runc
   slowest-data slowest-stacks slowest-cluster
   long-data long-replication long-stacks long-machines long-cluster long-undo openapi dockerfiles
+  sweep-{startup,run,release,prune,move,backup,restore,join}
 )
 # Prints the step of a file in test/slowest.txt or test/long. The last pattern of each takes all other files.
 step_of() {
@@ -49,6 +50,7 @@ command_of() {
     openapi) echo "scripts/fuzz-openapi.sh --seed $seed --max-examples $((20 * minutes))" ;;
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;
     chaos-replicated) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $minutes --seed $((seed + 1)) --driver replicated" ;;
+    sweep-*) echo "npm run -s sweep -- --operations ${1#sweep-} --minutes $((3 * minutes)) --seed $seed" ;;
     seeded) echo "$seeded $run_tests $(grep -rlE --include='*.test.ts' "env\['(ESSAIM_TEST_)?SEED'\]" test/{unit,integration,e2e} | sort | xargs)" ;;
     dockerfiles) echo "FIRST_SEED=$seed CASES=$((30 * minutes)) test/kit/own-machine.sh dockerfiles-$seed node --test test/integration/daemon/dockerfiles.test.ts" ;;
     traefik) echo "npm run -s test:traefik -- $((10 * minutes)) $seed" ;;
