@@ -394,6 +394,7 @@ export namespace StoreActionKind {
 export interface Meta {
   /** Raft index of the entry that wrote the object last: the optimistic lock that the API calls Version.Index. */
   readonly version: number;
+  /** By the store's clock, which never goes back. */
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
   /**
@@ -401,6 +402,9 @@ export interface Meta {
    * spec.
    */
   readonly specBase: number;
+  /** The same moments by the leader's own clock, for people. Set only if the store's clock was ahead of it. */
+  readonly createdDateMs?: number | undefined;
+  readonly updatedDateMs?: number | undefined;
 }
 
 export interface Annotations {
@@ -2716,7 +2720,14 @@ export interface StoreTransaction {
 }
 
 function createBaseMeta(): Meta {
-  return { version: 0, createdAtMs: 0, updatedAtMs: 0, specBase: 0 };
+  return {
+    version: 0,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+    specBase: 0,
+    createdDateMs: undefined,
+    updatedDateMs: undefined,
+  };
 }
 
 export const Meta = {
@@ -2732,6 +2743,12 @@ export const Meta = {
     }
     if (message.specBase !== 0) {
       writer.uint32(32).int64(message.specBase);
+    }
+    if (message.createdDateMs !== undefined) {
+      writer.uint32(40).int64(message.createdDateMs);
+    }
+    if (message.updatedDateMs !== undefined) {
+      writer.uint32(48).int64(message.updatedDateMs);
     }
     return writer;
   },
@@ -2771,6 +2788,20 @@ export const Meta = {
 
           message.specBase = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.createdDateMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.updatedDateMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2789,6 +2820,8 @@ export const Meta = {
     message.createdAtMs = object.createdAtMs ?? 0;
     message.updatedAtMs = object.updatedAtMs ?? 0;
     message.specBase = object.specBase ?? 0;
+    message.createdDateMs = object.createdDateMs ?? undefined;
+    message.updatedDateMs = object.updatedDateMs ?? undefined;
     return message;
   },
 };

@@ -5,11 +5,13 @@
  * `stop` leaves them as they are.
  */
 import { hostname } from 'node:os'
+import { join } from 'node:path'
 import { chmodSync, mkdirSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { systemClock, type Clock } from '../shared/base/clock.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
+import { CheckedClock } from './checked-clock.ts'
 import { type Configuration } from './config/configuration.ts'
 import { withoutCredentials } from '../shared/base/urls.ts'
 import { checkListeners } from './serve-api/listeners.ts'
@@ -50,7 +52,8 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
   mkdirSync(execRoot, { recursive: true, mode: 0o711 })
   mkdirSync(dataRoot, { recursive: true, mode: DATA_ROOT_MODE })
   chmodSync(dataRoot, DATA_ROOT_MODE)
-  const basics: Basics = { configuration, clock, logger }
+  const checked = new CheckedClock({ clock, logger }, join(dataRoot, 'clock.json'))
+  const basics: Basics = { configuration, clock: checked.clock, logger }
   const machine = readMachineFacts(basics)
   const { stages, bus } = createParts(basics, machine)
   return {
@@ -59,9 +62,12 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
       checkListeners(configuration)
       raiseEpollLimit(logger)
       await startParts(stages)
+      checked.start()
     },
     reload: (next) => reload(basics, machine, bus, next),
-    stop: (options = { withMachine: false }) => stopParts(stages, options),
+    async stop(options = { withMachine: false }) {
+      await Promise.all([stopParts(stages, options), checked.stop()])
+    },
   }
 }
 

@@ -22,7 +22,7 @@ export class PlannedGaps {
       const isPlanned = suspended || replacing?.has(id) === true
       const deadlineMs = isPlanned && this.#served.has(id) ? wallMs + GAP_LIMIT_MS : this.#deadlinesMs.get(id)
       if (endpoints.get(id)?.length) served.add(id)
-      else if (deadlineMs !== undefined) deadlinesMs.set(id, deadlineMs)
+      else if (deadlineMs !== undefined) deadlinesMs.set(id, Math.min(deadlineMs, wallMs + GAP_LIMIT_MS))
     }
     this.#served = served
     this.#deadlinesMs = deadlinesMs

@@ -14,6 +14,7 @@ import { join } from 'node:path'
 import type { ServiceTraffic, TaskAnswers } from '../../proto/gen/usage.ts'
 import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
+import { readDate } from '../shared/base/dates.ts'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { pathExists } from '../shared/base/read-state.ts'
@@ -118,7 +119,7 @@ export class HttpProxy implements AssignedProxy {
     this.#logCleaning = new ReconcileLoop(components, {
       failed: 'old access logs cannot be deleted',
       periodMs: LOG_CLEANING_PERIOD_MS,
-      round: () => this.accessLog.deleteOld(clock.wallMs()),
+      round: () => this.accessLog.deleteOld(readDate(clock).earliestMs),
     })
     this.#unsubscribe = engine.events(({ Actor }) => {
       if (mayHaveRoutes(Actor.Attributes) || this.#containers.has(Actor.ID)) this.#checkNow()

@@ -4,6 +4,7 @@
  */
 import { ServiceVersions } from '../../proto/gen/objects.ts'
 import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
+import { toDate, updatedDateOf } from '../shared/base/dates.ts'
 import { keepsCauses } from './causes.ts'
 import { recordLeftFolders } from './left-folders.ts'
 import { isSameService } from './task-rules/same-spec.ts'
@@ -40,7 +41,7 @@ export function writeService(
   const number = (earlier.at(-1)?.number ?? 0) + 1
   const added = {
     number,
-    atMs,
+    atMs: toDate(atMs, view.get('service', service.id)?.meta),
     user: user ?? '',
     cause,
     spec: withoutLogin(spec),
@@ -61,7 +62,7 @@ export function removeService(view: WriteView, id: string): void {
 export function listVersions(view: ReadView, { id, meta, spec }: Service): readonly Version[] {
   const first = (): Version => ({
     number: 1,
-    atMs: meta?.updatedAtMs ?? 0,
+    atMs: updatedDateOf(meta),
     user: '',
     cause: 'deployed before versions were kept',
     spec: spec && withoutLogin(spec),

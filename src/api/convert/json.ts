@@ -2,6 +2,7 @@
 import type { Annotations, Driver, Meta } from '../../../proto/gen/objects.ts'
 import { isEmpty } from '../../shared/api-types/field.ts'
 import type { Driver as DriverJson, ObjectMeta } from '../../shared/api-types/swarm.ts'
+import { createdDateOf, updatedDateOf } from '../../shared/base/dates.ts'
 
 /** Removes the values that Go's `omitempty` omits: undefined, '', 0, false, and empty lists and maps. */
 export function omitEmpty<T extends object>(value: T): T {
@@ -33,8 +34,8 @@ export function metaToJson(object: { readonly id: string; readonly meta: Meta | 
   return {
     ID: object.id,
     Version: { Index: object.meta?.version ?? 0 },
-    CreatedAt: timeToJson(object.meta?.createdAtMs ?? 0),
-    UpdatedAt: timeToJson(object.meta?.updatedAtMs ?? 0),
+    CreatedAt: timeToJson(createdDateOf(object.meta)),
+    UpdatedAt: timeToJson(updatedDateOf(object.meta)),
   }
 }
 

@@ -1,4 +1,5 @@
 /** Converts networks between the Engine API, the node's data plane and the cluster's objects. */
+import { createdDateOf } from '../../shared/base/dates.ts'
 import { EssaimError, hasClass, hasCode, invalidArgument } from '../../shared/base/errors.ts'
 import type {
   NetworkContainer,
@@ -85,7 +86,7 @@ function clusterNetworkToJson(network: Network): NetworkResource {
   return {
     Name: spec?.annotations?.name ?? '',
     Id: network.id,
-    Created: timeToJson(network.meta?.createdAtMs ?? 0),
+    Created: timeToJson(createdDateOf(network.meta)),
     Scope: 'swarm',
     Driver: spec?.driver?.name || 'overlay',
     EnableIPv4: true,

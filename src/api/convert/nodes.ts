@@ -1,4 +1,5 @@
 /** Converts nodes between the Engine API and the cluster's objects. */
+import { createdDateOf, updatedDateOf } from '../../shared/base/dates.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { Node as ApiNode, NodeSpec as ApiNodeSpec, TlsInfo } from '../../shared/api-types/cluster.ts'
 import type { GenericResource as ApiGenericResource } from '../../shared/api-types/swarm.ts'
@@ -78,8 +79,8 @@ export function apiNode(node: Node): ApiNode {
   return {
     ID: node.id,
     Version: { Index: node.meta?.version ?? 0 },
-    CreatedAt: instant(node.meta?.createdAtMs ?? 0),
-    UpdatedAt: instant(node.meta?.updatedAtMs ?? 0),
+    CreatedAt: instant(createdDateOf(node.meta)),
+    UpdatedAt: instant(updatedDateOf(node.meta)),
     Spec: {
       ...(node.spec?.annotations?.name ? { Name: node.spec.annotations.name } : {}),
       Labels: { ...node.spec?.annotations?.labels },

@@ -12,6 +12,7 @@ import type {
   ServiceAutomation,
   ServiceSpec as SpecJson,
 } from '../../shared/api-types/swarm.ts'
+import { toDate } from '../../shared/base/dates.ts'
 import { fieldError } from '../../shared/service-spec/codec.ts'
 import { metaToJson, omitEmpty, omitUndefined, timeToJson } from './json.ts'
 import { FieldTree } from './read.ts'
@@ -82,18 +83,21 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
     ...(previousSpec && { PreviousSpec: serviceSpecToJson(previousSpec) }),
     Endpoint: endpointToJson(endpoint),
     ...(updateStatus &&
-      updateStatus.state !== UpdateState.UNKNOWN && { UpdateStatus: updateStatusToJson(updateStatus) }),
+      updateStatus.state !== UpdateState.UNKNOWN && { UpdateStatus: updateStatusToJson(updateStatus, service) }),
     ...(counts && {
       ServiceStatus: { RunningTasks: counts.running, DesiredTasks: counts.desired, CompletedTasks: counts.completed },
     }),
     ...(jobStatus && {
-      JobStatus: { JobIteration: { Index: jobStatus.iteration }, LastExecution: timeToJson(jobStatus.lastExecutionMs) },
+      JobStatus: {
+        JobIteration: { Index: jobStatus.iteration },
+        LastExecution: timeToJson(toDate(jobStatus.lastExecutionMs, service.meta)),
+      },
     }),
     ...automationToJson(service),
   }
 }
 
-function automationToJson({ scaling, schedule, imageUpdate }: Service): ServiceAutomation {
+function automationToJson({ meta, scaling, schedule, imageUpdate }: Service): ServiceAutomation {
   const time = (ms: number): string => (ms === 0 ? '' : timeToJson(ms))
   return omitUndefined({
     ScalingStatus: scaling && {
@@ -107,7 +111,7 @@ function automationToJson({ scaling, schedule, imageUpdate }: Service): ServiceA
       Running: schedule.running,
       ...omitEmpty({
         NextRun: time(schedule.nextRunMs),
-        LastRun: time(schedule.lastRunMs),
+        LastRun: time(toDate(schedule.lastRunMs, meta)),
         LastSkip: time(schedule.lastSkipMs),
       }),
     },
@@ -115,16 +119,14 @@ function automationToJson({ scaling, schedule, imageUpdate }: Service): ServiceA
   })
 }
 
-function updateStatusToJson({
-  state,
-  startedAtMs,
-  completedAtMs,
-  message,
-}: UpdateStatus): NonNullable<ServiceJson['UpdateStatus']> {
+function updateStatusToJson(
+  { state, startedAtMs, completedAtMs, message }: UpdateStatus,
+  { meta }: Service,
+): NonNullable<ServiceJson['UpdateStatus']> {
   return {
     State: UPDATE_STATES[state] ?? '',
-    ...(startedAtMs === 0 ? {} : { StartedAt: timeToJson(startedAtMs) }),
-    ...(completedAtMs === 0 ? {} : { CompletedAt: timeToJson(completedAtMs) }),
+    ...(startedAtMs === 0 ? {} : { StartedAt: timeToJson(toDate(startedAtMs, meta)) }),
+    ...(completedAtMs === 0 ? {} : { CompletedAt: timeToJson(toDate(completedAtMs, meta)) }),
     Message: toSafeText(message),
   }
 }

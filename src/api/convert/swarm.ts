@@ -1,6 +1,7 @@
 /** Converts the swarm between the Engine API and the cluster object. */
 import { X509Certificate } from 'node:crypto'
 import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
+import { createdDateOf, updatedDateOf } from '../../shared/base/dates.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../shared/api-types/cluster.ts'
 import {
@@ -24,8 +25,8 @@ export function apiClusterInfo(cluster: Cluster): ClusterInfo {
   return {
     ID: cluster.id,
     Version: { Index: cluster.meta?.version ?? 0 },
-    CreatedAt: instant(cluster.meta?.createdAtMs ?? 0),
-    UpdatedAt: instant(cluster.meta?.updatedAtMs ?? 0),
+    CreatedAt: instant(createdDateOf(cluster.meta)),
+    UpdatedAt: instant(updatedDateOf(cluster.meta)),
     Spec: apiSpec(cluster.spec ?? ClusterSpec.fromPartial({})),
     TLSInfo: toTlsInfo(
       cluster.rootCa?.certificatePem ?? '',

@@ -1,11 +1,12 @@
 /** Converts tasks from the cluster's objects to the Engine API's JSON. */
-import { TaskState, type Network, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { TaskState, type Network, type Task } from '../../../proto/gen/objects.ts'
 import type {
   AttachedNetwork,
   Task as TaskJson,
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
 } from '../../shared/api-types/swarm.ts'
+import { toDate } from '../../shared/base/dates.ts'
 import { toCauseJson } from '../../shared/causes/json.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { portToJson } from '../../shared/service-spec/service.ts'
@@ -33,7 +34,7 @@ export function taskToJson(task: Task, spec: TaskSpecJson, networks: ReadonlyMap
     Labels: annotations?.labels ?? {},
     Spec: spec,
     ...omitEmpty({ ServiceID: task.serviceId, Slot: slotOf(task), NodeID: task.nodeId }),
-    Status: statusToJson(task.status),
+    Status: statusToJson(task),
     DesiredState: taskStateName(task.desiredState),
     ...omitEmpty({
       NetworksAttachments: attachments.map(({ networkId, addresses }) => ({
@@ -55,12 +56,12 @@ function slotOf({ slot, jobIteration }: Task): number {
   return jobIteration !== undefined && slot > 0 ? slot - 1 : slot
 }
 
-function statusToJson(status: TaskStatus | undefined): StatusJson {
+function statusToJson({ status, meta }: Task): StatusJson {
   if (status === undefined) return { Timestamp: timeToJson(0), State: 'new', PortStatus: {} }
   const { container } = status
   const cause = findTaskCause(status)
   return {
-    Timestamp: timeToJson(status.timestampMs),
+    Timestamp: timeToJson(toDate(status.timestampMs, meta)),
     State: taskStateName(status.state),
     // The managers' own loops write errors too, and so did earlier builds.
     ...omitEmpty({ Message: status.message, Err: toSafeText(status.error) }),

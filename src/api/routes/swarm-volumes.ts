@@ -3,6 +3,7 @@ import type { VolumeDetails } from '../../../proto/gen/control.ts'
 import { Volume } from '../../../proto/gen/objects.ts'
 import type { SwarmVolume, VolumeReplication } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { createdDateOf } from '../../shared/base/dates.ts'
 import { deadlineExceeded, hasCode } from '../../shared/base/errors.ts'
 import { describesUsableBackup } from '../../shared/causes/foreign-texts.ts'
 import type { ControlClient } from '../control-client.ts'
@@ -152,7 +153,7 @@ function toJson({ volume = Volume.create(), ...details }: VolumeDetails): SwarmV
     Driver: volume.driver?.name ?? '',
     Options: volume.driver?.options ?? {},
     Labels: volume.labels,
-    CreatedAt: timeToJson(volume.meta?.createdAtMs ?? 0),
+    CreatedAt: timeToJson(createdDateOf(volume.meta)),
     NodeID: volume.nodeId,
     Node: volume.hostname,
     Size: volume.sizeBytes,

@@ -21,6 +21,7 @@ import { createLogger, type Logger } from '../../shared/base/logger.ts'
 import { identify } from '../../shared/base/process-identity.ts'
 import { createRaftNode } from '../../manager/raft/node.ts'
 import { mount, LocalServer, type MountedService } from '../../manager/rpc/index.ts'
+import { CheckedClock } from '../checked-clock.ts'
 import { readManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
 import { ManagerHost } from './host.ts'
 import { managerProgramDigest } from './launch.ts'
@@ -82,7 +83,10 @@ async function main(): Promise<void> {
 }
 
 async function serve(configuration: ManagerConfiguration, logger: Logger, forceNewCluster: boolean): Promise<void> {
-  const clock = systemClock()
+  const clockFile = path.join(path.dirname(configuration.stateDir), 'manager-clock.json')
+  const checked = new CheckedClock({ clock: systemClock(), logger }, clockFile)
+  const { clock } = checked
+  checked.start()
   const board = new StateBoard()
   board.update({ program: managerProgramDigest() })
   mkdirSync(path.dirname(configuration.socketPath), { recursive: true })
@@ -110,6 +114,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
     if (ending) return
     ending = true
     clock.after(STOP_TIMEOUT_MS, () => process.exit(EXIT_FATAL))
+    void checked.stop()
     void stopAll(host, localServer, configuration, options, logger)
   }
   process.on('SIGTERM', () => exit({ transferLeadership: true }))

@@ -32,6 +32,8 @@ export interface Login {
   readonly user: StoredUser
   /** Names the credential as `user inspect` and `dashboard sessions` show it. A link has the name of its later session. */
   readonly name: string
+  /** Only for sessions and links. */
+  readonly createdAtMs?: number
   readonly notAfterMs: number
   /** True for a renewed key that has not replaced the old one yet. */
   readonly isNew?: boolean
@@ -174,9 +176,9 @@ function listLogins(user: StoredUser, hasApi: boolean): readonly (readonly [stri
     }),
     ...listCredentials(user)
       .filter(({ kind }) => kind !== 'key' && kind !== 'passkey')
-      .map(({ kind, proof, id, notAfterMs }): readonly [string, Login] => [
+      .map(({ kind, proof, id, createdAtMs, notAfterMs }): readonly [string, Login] => [
         `${kind} ${proof}`,
-        { user, name: `${kind === 'key link' ? 'link' : 'session'} ${id}`, notAfterMs },
+        { user, name: `${kind === 'key link' ? 'link' : 'session'} ${id}`, createdAtMs, notAfterMs },
       ]),
   ]
 }

@@ -2,7 +2,7 @@
 import type { IncomingMessage } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { hasRole, nameOf, refusal, roleOf } from '../../shared/access/index.ts'
+import { hasRole, nameOf, refusal, roleOf, isInForce } from '../../shared/access/index.ts'
 import { NAMES_HEADER } from '../../shared/api-types/system.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { isLong, type ApiRequest } from '../../api/server.ts'
@@ -113,7 +113,7 @@ export class Gate {
     const { clock, directory } = this.#needs
     for (const { message, credential, user, onlyReads } of this.#open) {
       const login = directory.find(credential)
-      const isValid = login !== undefined && login.notAfterMs > clock.wallMs() && isSameSpec(login.user, user)
+      const isValid = login !== undefined && isInForce(login, clock.wallMs()) && isSameSpec(login.user, user)
       if (isValid && (onlyReads || directory.ageMs < MAX_UNCONFIRMED_MS)) continue
       // A user who renews its own certificate, or ends its own session, needs the answer.
       if (message.complete && /^(\/v[\d.]+)?\/(users|keys|dashboard)\//.test(message.url ?? '')) continue
@@ -125,7 +125,7 @@ export class Gate {
     const login = this.#needs.directory.find(credential)
     exchange.user = login?.user
     exchange.proof = credential.id
-    if (login !== undefined && login.notAfterMs > this.#needs.clock.wallMs()) return login.user
+    if (login !== undefined && isInForce(login, this.#needs.clock.wallMs())) return login.user
     if (credential.kind === 'session') {
       exchange.setHeader('WWW-Authenticate', 'Bearer')
       throw unauthenticated('session-unknown', 'your session has ended')

@@ -1,5 +1,6 @@
 /** Connects the node's volumes to the cluster. */
 import { VolumesService } from '../../../proto/gen/volumes.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
@@ -81,7 +82,7 @@ export function createVolumeMoves(
     { clock, logger },
     {
       failed: 'cannot delete the old copies of moved volumes; retrying',
-      round: () => volumes.cluster.purge(disk.isFillingUp ? Infinity : clock.wallMs() - RETIRED_LIFE_MS),
+      round: () => volumes.cluster.purge(disk.isFillingUp ? Infinity : readDate(clock).earliestMs - RETIRED_LIFE_MS),
     },
   )
   return {

@@ -229,7 +229,8 @@ export async function saveImages(job: BackupJob): Promise<void> {
 
 async function isInRegistry(job: BackupJob, { reference, registryAuth }: ServiceImage): Promise<boolean> {
   const { images, offeredAtMs, overview } = job
-  for (const [known, atMs] of offeredAtMs) if (overview.nowMs - atMs > REGISTRY_PERIOD_MS) offeredAtMs.delete(known)
+  for (const [known, atMs] of offeredAtMs)
+    if (Math.abs(overview.nowMs - atMs) > REGISTRY_PERIOD_MS) offeredAtMs.delete(known)
   if (reference.startsWith(BUILT_PREFIX)) return false
   if (offeredAtMs.has(reference)) return true
   const signal = AbortSignal.any([job.signal, AbortSignal.timeout(REGISTRY_TIMEOUT_MS)])

@@ -3,6 +3,7 @@ import { ImageNeed, StartRestoreRequest, UpdateBackupsRequest } from '../../../p
 import { NodeState, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { sleep } from '../../shared/base/clock.ts'
+import { isInFuture } from '../../shared/base/dates.ts'
 import {
   failedPrecondition,
   hasCode,
@@ -84,7 +85,7 @@ async function restoreState(
   await checkReachable(parseTargetAddress(target.url))
   await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
   if (!(await session.exists(STATE))) throw notFound('no-backup', `${request.URL} has no backups of a cluster`)
-  const states = await listStates(session).catch((error: unknown) => {
+  const states = await listDatedStates(components, session, recoveryKey).catch((error: unknown) => {
     throw hasWrongKey(error)
       ? permissionDenied('backup-key-wrong', `this recovery key does not open ${request.URL ?? ''}`)
       : error
@@ -102,6 +103,29 @@ async function restoreState(
   return {
     Restored: `services, secrets, configs, networks and certificates, as of ${new Date(state.timeMs).toISOString()}`,
   }
+}
+
+/**
+ * Lists the states, the oldest first. One that was saved while the clock was ahead would count as the newest. If a later
+ * state exists, that has its corrected date.
+ */
+async function listDatedStates(
+  components: RecoveryComponents,
+  session: TargetSession,
+  recoveryKey: string,
+): Promise<readonly SavedState[]> {
+  const states = await listStates(session)
+  const past = states.filter(({ timeMs }) => !isInFuture(timeMs, components.clock.wallMs()))
+  if (past.length === states.length) return states
+  const lists = await readNewestLists(components, session, recoveryKey, past)
+  const { backups = [], expired = [] } = lists.find(({ id }) => id === STATE) ?? {}
+  const corrected = states
+    .filter((state) => !past.includes(state) && !expired.includes(state.id))
+    .map(({ id, timeMs }) => {
+      const listed = backups.find(({ snapshotId }) => snapshotId === id)
+      return { id, timeMs: listed ? Math.min(listed.timeMs, (past.at(-1)?.timeMs ?? 0) - 1) : timeMs }
+    })
+  return [...past, ...corrected].sort((a, b) => a.timeMs - b.timeMs)
 }
 
 /** An older state is the only way back if the newest one is damaged. So that one must not be needed. */
@@ -129,7 +153,8 @@ async function listAllBackups(components: RecoveryComponents, signal: AbortSigna
   const { target, recoveryKey = '' } = (await control.getBackups({}, signal)).settings ?? {}
   if (target === undefined) return
   await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
-  for (const value of await readNewestLists(components, session, recoveryKey, await listStates(session))) {
+  const states = await listDatedStates(components, session, recoveryKey)
+  for (const value of await readNewestLists(components, session, recoveryKey, states)) {
     const results = [{ repository: value.id, outcome: { $case: 'listed', value } as const }]
     await control.recordBackups({ targetUrl: target.url, results }, signal)
   }

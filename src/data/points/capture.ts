@@ -1,6 +1,7 @@
 /** Makes one restore point of several volumes, in the same way as a backup captures them. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { claimSpace, usedSpace, type KeptData, type LiveVolume, type PointFacts } from '../../runtime/volume/index.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { copyOnce, requireVolume, toWanted, whileUnchanged, type FolderCopy } from '../backup/capture.ts'
@@ -91,8 +92,9 @@ export class PointCapture implements AsyncDisposable {
       if (inPool.length > 0) await snapshots.sync()
       await whileUnchanged(this.#components, volumes.map(toWanted), options, capture)
     }
+    await kept.correctDates()
     // Read afterwards, so that a point has no write from after its time, nor from a migration that it does not name.
-    const timeMs = Math.ceil(clock.wallMs())
+    const timeMs = Math.ceil(readDate(clock).latestMs)
     const current = assigned()
     for (const { volume: earlier, live, data, copy } of drafts) {
       const volume = current.find(({ secretHash }) => secretHash === live.dataId) ?? earlier

@@ -6,20 +6,21 @@
  */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import type { KeptData } from '../../runtime/volume/index.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
 import type { PointComponents } from './contract.ts'
 import { PointOrders } from './orders.ts'
 import { takePeriodicPoints } from './periodic.ts'
 import { fillFromPoint } from './restore.ts'
-import { listExpired } from './retention.ts'
+import { listExpiredAt } from './retention.ts'
 import { PointSpace } from './space.ts'
 import { PointStore, toDescription, type StoredPoint } from './store.ts'
 
 export type { PointComponents } from './contract.ts'
 
 const PERIOD_MS = 60_000
-/** A clock that is wrong after a boot is corrected within this time. A removed volume must not expire because of it. */
+/** Protects removed volumes from a wrong clock at the first start, when the node has no earlier date to compare it with. */
 const EXPIRY_GRACE_MS = 3_600_000
 
 export class RestorePoints {
@@ -120,8 +121,9 @@ export class RestorePoints {
     const { clock, kept } = this.#components
     for (const data of this.#leftovers ?? []) await kept.delete(data)
     this.#leftovers = []
+    await kept.correctDates()
     const nowMs = clock.monotonicMs()
-    const expired = listExpired(this.store.list(), clock.wallMs(), (point) => this.#isLive(point))
+    const expired = listExpiredAt(readDate(clock), this.store.list(), (point) => this.#isLive(point))
     this.#expiredSinceMs = new Map(
       expired.map(({ data }) => [data.dataId, this.#expiredSinceMs.get(data.dataId) ?? nowMs]),
     )

@@ -1,5 +1,6 @@
 /** Decides how long restore points are kept, and in which order they yield when space is short. Pure. */
 import { PointKind, type DataOrigin } from '../../../proto/gen/objects.ts'
+import type { DateRange } from '../../shared/base/clock.ts'
 import type { Space } from './contract.ts'
 
 const MINUTE_MS = 60_000
@@ -72,6 +73,16 @@ export function listExpired<Point extends Retained>(
     return releases >= RELEASES_KEPT[isSnapshot ? 'snapshots' : 'copies'] || (releases > 0 && isOld)
   }
   return withLater(points).flatMap(({ point, later }) => (hasExpired(point, later) ? [point] : []))
+}
+
+/** Like `listExpired`, for a clock that may have jumped. Periodic points from after the jump are thinned too, or they would pile up. */
+export function listExpiredAt<Point extends Retained>(
+  { earliestMs, latestMs }: DateRange,
+  points: readonly Point[],
+  isLive: (point: Point) => boolean,
+): readonly Point[] {
+  const sinceJump = points.filter(({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs > earliestMs)
+  return [...new Set([...listExpired(points, earliestMs, isLive), ...listExpired(sinceJump, latestMs, isLive)])]
 }
 
 /** A point stands for the time until the next one. So that of a volume that was idle for a week survives the next change. */

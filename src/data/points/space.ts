@@ -2,6 +2,7 @@
 import { PointKind } from '../../../proto/gen/objects.ts'
 import { usedSpace } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { ignoreErrno, resourceExhausted } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -150,7 +151,7 @@ export class PointSpace {
     const { usedBytes, volumeBytes } = this.#measurePool()
     if (assigned().length === 0 || usedBytes <= POOL_BUDGET.bytes + POOL_BUDGET.factor * volumeBytes) return
     const old = this.#rank('pool').spare.filter(
-      ({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs < clock.wallMs() - BUDGET_AGE_MS,
+      ({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs < readDate(clock).earliestMs - BUDGET_AGE_MS,
     )
     // An idle volume keeps its only point, which takes no space.
     const oldest = old.find((point) => point !== old.findLast(({ volume }) => volume.id === point.volume.id))

@@ -1,5 +1,6 @@
 /** The leader's loop for certificates. It plans whenever the store changes or a step is due, and runs the steps. */
 import { sleepUnlessAborted } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
@@ -73,6 +74,7 @@ class AcmeLoop extends RoundLoop {
       running: [...this.#running.keys()],
       nowMs: this.#components.store.clock.wallMs(),
       dateMs: this.#components.clock.wallMs(),
+      earliestDateMs: readDate(this.#components.clock).earliestMs,
     }
   }
 

@@ -49,6 +49,8 @@ export interface PlanInput {
   readonly nowMs: number
   /** By the machine's clock, for the dates in certificates. */
   readonly dateMs: number
+  /** Earlier than `dateMs` after that clock has jumped forward. */
+  readonly earliestDateMs?: number
 }
 
 interface Scheduled {
@@ -107,12 +109,13 @@ function renewalInMs(issued: AcmeCertificate_Issued, { nowMs, dateMs }: PlanInpu
 }
 
 /** Certificates and back-offs outlive their routes, so that removing and deploying a stack causes no new order. */
-function cleaning({ certificates, wanted, settings, account, nowMs, dateMs }: PlanInput): readonly Scheduled[] {
+function cleaning(input: PlanInput): readonly Scheduled[] {
+  const { certificates, wanted, settings, account, nowMs, earliestDateMs = input.dateMs } = input
   return [...certificates.values()].flatMap(({ id: domain, issued, order, failure }): Scheduled[] => {
     const isWanted = wanted.get(domain)?.from === 'authority'
     if (order && (!isWanted || order.accountId !== account?.id)) return [{ step: { kind: 'abandon', domain }, inMs: 0 }]
     if (isWanted) return []
-    const inMs = Math.max((issued?.notAfterMs ?? 0) - dateMs, retryAtMs(failure, settings) - nowMs)
+    const inMs = Math.max((issued?.notAfterMs ?? 0) - earliestDateMs, retryAtMs(failure, settings) - nowMs)
     return [{ step: { kind: 'forget', domain }, inMs }]
   })
 }

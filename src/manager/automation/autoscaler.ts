@@ -1,6 +1,7 @@
 /** Sets the number of replicas of autoscaled services from the nodes' usage reports. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { hasRoutes, httpListeners } from '../http-services.ts'
 import type { Cleanup } from '../round-loop.ts'
 import type { ReadView } from '../store/index.ts'
@@ -54,7 +55,9 @@ export class Autoscaler extends PolicyLoop {
       const { requests, concurrency } = measurements.loadOf(id, [])
       return requests + concurrency > 0
     }
-    const groups = this.store.view((view) => findSleepGroups(view, ids, { isRequested, nowMs: this.clock.wallMs() }))
+    const groups = this.store.view((view) =>
+      findSleepGroups(view, ids, { isRequested, nowMs: readDate(this.clock).latestMs }),
+    )
     return (service, view) => {
       const group = groups.get(service.id)
       const isRouted = hasRoutes(service, view)
@@ -101,7 +104,7 @@ export class Autoscaler extends PolicyLoop {
     }
     if (decision.replicas > replicas) this.#peaks.delete(service.id)
     const scaling = { replicas: decision.replicas, previousReplicas: replicas, reason: decision.reason }
-    return { ...service, scaling: { ...scaling, decidedAtMs: this.clock.wallMs() } }
+    return { ...service, scaling: { ...scaling, decidedAtMs: readDate(this.clock).latestMs } }
   }
 }
 

@@ -1,6 +1,7 @@
 /** Updates services whose tag points to a new digest. The orchestrator rolls such an update back if it fails. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { keepsCauses } from '../causes.ts'
@@ -59,7 +60,7 @@ export class ImageUpdater extends PolicyLoop {
       const policy = parsePolicies(service?.spec).image
       if (service && policy && this.#isDue(service, policy)) void this.#check(service, policy, signal)
     }
-    return (service, view) => decideImage(service, this.#checks.get(service.id), view, this.clock.wallMs())
+    return (service, view) => decideImage(service, this.#checks.get(service.id), view, readDate(this.clock).latestMs)
   }
 
   #isDue(service: Service, { periodMs }: ImagePolicy): boolean {

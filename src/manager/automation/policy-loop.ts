@@ -1,6 +1,7 @@
 /** A loop that looks at every service with one kind of policy, once per second and after each change of a spec. */
 import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { writeService } from '../service-versions.ts'
@@ -66,13 +67,14 @@ export abstract class PolicyLoop extends RoundLoop {
   async #change(id: string, decide: Decide, signal: AbortSignal): Promise<void> {
     const changed = (view: ReadView): Service | undefined => {
       const service = view.get('service', id)
-      const next = service && decide(withStatuses(service, this.clock.wallMs()), view)
+      const next = service && decide(withStatuses(service, readDate(this.clock).latestMs), view)
       return next === service ? undefined : next
     }
     if (signal.aborted || this.store.view(changed) === undefined) return
     await this.store.update((view) => {
       const next = changed(view)
-      if (next !== undefined) writeService(view, next, { cause: 'updated automatically', atMs: this.clock.wallMs() })
+      if (next !== undefined)
+        writeService(view, next, { cause: 'updated automatically', atMs: readDate(this.clock).latestMs })
     }, signal)
   }
 }

@@ -7,6 +7,7 @@ import {
   type Service,
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
+import { isInFuture } from '../../shared/base/dates.ts'
 import { isJobMode } from '../service-state.ts'
 import { parsePolicies } from './policy.ts'
 import type { ScalePolicy } from './scale-policy.ts'
@@ -56,7 +57,9 @@ function replicasOf(spec: ServiceSpec | undefined): number {
 function scalingStatus({ spec, scaling }: Service, { min, max }: ScalePolicy, nowMs: number): ScalingStatus {
   const previousReplicas = scaling?.replicas ?? replicasOf(spec)
   const replicas = Math.min(Math.max(previousReplicas, min), max)
-  if (replicas === scaling?.replicas) return scaling
+  // A date in the future would keep a sleeping preview from expiring.
+  if (replicas === scaling?.replicas)
+    return isInFuture(scaling.decidedAtMs, nowMs) ? { ...scaling, decidedAtMs: nowMs } : scaling
   return { replicas, previousReplicas, reason: `autoscaling between ${min} and ${max} replicas`, decidedAtMs: nowMs }
 }
 

@@ -10,7 +10,7 @@ export function listNeededImages(view: ReadView): readonly ServiceImage[] {
   const services = [...view.list('service')]
   const releases = [...view.list('release')]
     .filter(({ state }) => state === ReleaseState.COMPLETE)
-    .sort((left, right) => right.createdAtMs - left.createdAtMs)
+    .sort((left, right) => (right.meta?.createdAtMs ?? 0) - (left.meta?.createdAtMs ?? 0))
   const uses = [
     ...services.flatMap(({ spec }) => listImages(spec, ImageNeed.RUNS)),
     ...releases.flatMap((release) => listBases(view, release)),

@@ -15,6 +15,7 @@ import type {
   UpdateBackupsRequest,
 } from '../../../proto/gen/backup.ts'
 import { BackupTarget, type BackupSettings, type Node } from '../../../proto/gen/objects.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { failedPrecondition, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
@@ -39,7 +40,7 @@ interface HandlerComponents {
 }
 
 export function backupHandlers({ store, random, findNode }: HandlerComponents) {
-  const overview = (): BackupOverview => store.view((view) => computeOverview(view, store.clock.wallMs()))
+  const overview = (): BackupOverview => store.view((view) => computeOverview(view, readDate(store.clock).latestMs))
   return {
     getBackups: async () => overview(),
     peekBackups: async () => redact(overview()),
@@ -55,7 +56,7 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
     async updateBackups(request: UpdateBackupsRequest): Promise<BackupOverview> {
       await store.update((view) => {
         const cluster = view.cluster()
-        const backup = changeSettings(view, request, store.clock.wallMs())
+        const backup = changeSettings(view, request, readDate(store.clock).latestMs)
         const automationPaused = request.resume ? undefined : cluster?.automationPaused
         if (cluster && !request.dryRun) view.update('cluster', { ...cluster, backup, automationPaused })
       })
@@ -69,7 +70,7 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
       await store.update((view) => {
         if (settingsOf(view).target?.url !== targetUrl)
           throw failedPrecondition('backup-target-changed', 'the backup target was changed meanwhile')
-        for (const result of results) applyResult(view, result, store.clock.wallMs())
+        for (const result of results) applyResult(view, result, readDate(store.clock))
       })
       return {}
     },

@@ -1,6 +1,7 @@
 /** Computes what is backed up when. Pure. */
 import { BackupItem, VolumeSource, type BackupOverview } from '../../../proto/gen/backup.ts'
 import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
+import { createdDateOf, isInFuture, toWaitStart } from '../../shared/base/dates.ts'
 import { formatStrayData } from '../../shared/base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
@@ -92,7 +93,11 @@ export function computeOverview(view: ReadView, nowMs: number): BackupOverview {
   const restoring = new Map([...view.list('volume')].map((volume) => [restoredFrom(volume), volume.operation]))
   // Backups that the target has lost may return, and then need their data.
   const mayPrune = ({ id = '', expired = [], prunedAtMs = 0, damage = '' }: Partial<BackupRepository> = {}): boolean =>
-    isActive && damage === '' && expired.length > 0 && nowMs >= prunedAtMs + PRUNE_PERIOD_MS && !restoring.has(id)
+    isActive &&
+    damage === '' &&
+    expired.length > 0 &&
+    nowMs >= toWaitStart(prunedAtMs, nowMs) + PRUNE_PERIOD_MS &&
+    !restoring.has(id)
   return {
     settings,
     readOnly,
@@ -129,10 +134,17 @@ function restoredFrom({ operation }: Volume): string | undefined {
 
 function clusterItems(facts: Facts, volumes: readonly BackupItem[]): readonly BackupItem[] {
   const { view, settings, times, nowMs } = facts
-  const state = plannedItem(facts, storedRepository(view, STATE_REPOSITORY), [times], settings.enabledAtMs)
+  const state = plannedItem(
+    facts,
+    storedRepository(view, STATE_REPOSITORY),
+    [times],
+    Math.min(settings.enabledAtMs, nowMs),
+  )
   // The state has the list of backups. A restore of the cluster knows only those that it lists.
   const savedMs = state.repository?.backups.at(-1)?.timeMs ?? 0
-  const isBehind = volumes.some(({ repository }) => (repository?.backups.at(-1)?.recordedAtMs ?? 0) > savedMs)
+  const isBehind = volumes.some(
+    ({ repository }) => toWaitStart(repository?.backups.at(-1)?.recordedAtMs ?? 0, nowMs) > savedMs,
+  )
   const isDue = isBehind && state.repository?.failure === undefined
   // Images are saved with the state. They have a time of their own only after a failure.
   const repository = storedRepository(view, IMAGE_REPOSITORY)
@@ -179,9 +191,9 @@ function includedItem(
   const { view, settings, times } = facts
   const repository = { ...storedRepository(view, repositoryOf(volume.id)), volume }
   const schedules = users.map(({ policy }) => policy.times ?? times)
-  const createdMs = volume.meta?.createdAtMs ?? 0
+  const createdMs = toWaitStart(createdDateOf(volume.meta), facts.nowMs)
   const firstMs = Math.min(createdMs + FIRST_BACKUP_MS, ...schedules.map((each) => each.after(createdMs)))
-  const item = plannedItem(facts, repository, schedules, Math.max(firstMs, settings.enabledAtMs))
+  const item = plannedItem(facts, repository, schedules, Math.max(firstMs, Math.min(settings.enabledAtMs, facts.nowMs)))
   const source = { ...toSource(view, volume, users), group: group[0]?.id ?? '' }
   // A move or a restore ends soon, so the backup waits for it.
   const isBusy = group.some(({ operation }) => operation)
@@ -190,7 +202,7 @@ function includedItem(
     ...(item.state === 'ok' && findFlaw(repository, users, source)),
     source,
     dueMs: isBusy ? 0 : item.dueMs,
-    testDueMs: facts.isTesting && !source.untested && !isBusy ? planTest(repository) : 0,
+    testDueMs: facts.isTesting && !source.untested && !isBusy ? planTest(repository, facts.nowMs) : 0,
   }
 }
 
@@ -219,7 +231,9 @@ function plannedItem(
   const lastMs = backups.at(-1)?.timeMs
   // Extra backups do not put off those of the schedule.
   const scheduledMs = backups.findLast(({ extra }) => extra !== true)?.timeMs
-  const { dueMs, overdueMs } = planBackup(schedules, { lastMs: scheduledMs, firstMs, failure })
+  const { dueMs: plannedMs, overdueMs } = planBackup(schedules, { lastMs: scheduledMs, firstMs, failure })
+  // The next result also corrects the dates that a wrong clock has left.
+  const dueMs = isInFuture(failure?.atMs ?? lastMs ?? 0, facts.nowMs) ? facts.nowMs : plannedMs
   const item = { ...idleItem(repository, lastMs === undefined ? 'waiting' : 'ok'), dueMs }
   if (damage !== '') return item
   if (failure) return { ...item, state: 'failed', problem: failure.reason }

@@ -1,6 +1,8 @@
 /** Stores the results of backups, and applies the retention rules. Pure. */
 import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
+import type { DateRange } from '../../shared/base/clock.ts'
+import { CLOCK_SKEW_MS, correctDates, isInFuture } from '../../shared/base/dates.ts'
 import { WHOLE_RESTORES_LEVEL } from '../../shared/base/feature-level.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -22,17 +24,45 @@ const MOST_EXPIRED = 2_000
 /** Beyond this, the oldest lost backups are forgotten. */
 const MOST_LOST = 500
 
-export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, nowMs: number): void {
+export function applyResult(view: WriteView, { repository: id, outcome }: BackupResult, date: DateRange): void {
   if (outcome === undefined) return
+  const nowMs = date.latestMs
   if (outcome.$case === 'saved' && (view.cluster()?.featureLevel ?? 0) < WHOLE_RESTORES_LEVEL)
     outcome = { ...outcome, value: { ...outcome.value, badLink: undefined } }
   const volume = view.get('volume', id.slice(repositoryOf('').length))
-  const stored = storedRepository(view, id)
+  const stored = withCorrectDates(
+    storedRepository(view, id),
+    date,
+    outcome.$case === 'saved' ? outcome.value.timeMs : nowMs,
+  )
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored
   const after = withOutcome(before, outcome, nowMs)
   const isNew = outcome.$case === 'saved' && id !== IMAGE_REPOSITORY
-  writeRepository(view, isNew ? keepOnly(after, selectKept(after.backups, findRule(view, volume))) : after)
+  writeRepository(view, isNew ? keepOnly(after, selectKeptAt(date, after.backups, findRule(view, volume))) : after)
   if (isNew && id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
+}
+
+/** @param nextMs the date of the next backup in the list */
+function withCorrectDates(repository: BackupRepository, date: DateRange, nextMs: number): BackupRepository {
+  // The dates of an image say which states need it. They are not in order.
+  if (repository.id === IMAGE_REPOSITORY) return repository
+  const datesMs = correctDates(
+    repository.backups.map(({ timeMs }) => timeMs),
+    date,
+    nextMs,
+  )
+  const backups = repository.backups.map((backup, index) => {
+    const timeMs = datesMs[index] ?? backup.timeMs
+    return timeMs === backup.timeMs ? backup : { ...backup, timeMs, recordedAtMs: timeMs }
+  })
+  return { ...repository, backups }
+}
+
+/** After the clock has jumped forward, new backups count separately. Their new day or month must not evict an old one. */
+function selectKeptAt({ earliestMs }: DateRange, backups: readonly Backup[], rule: RetentionRule): readonly Backup[] {
+  const series = Map.groupBy(backups, ({ timeMs }) => isInFuture(timeMs, earliestMs, CLOCK_SKEW_MS))
+  const kept = new Set([...series.values()].flatMap((each) => selectKept(each, rule)))
+  return backups.filter((backup) => kept.has(backup))
 }
 
 /** The cluster's state has no volume. It is saved after each backup of any volume. */
@@ -112,7 +142,12 @@ function withNeededImages(view: ReadView, nowMs: number): BackupRepository {
   const used = new Set(listNeededImages(view).map(({ reference }) => reference))
   const states = storedRepository(view, STATE_REPOSITORY).backups
   const stored = storedRepository(view, IMAGE_REPOSITORY)
-  const backups = stored.backups.map((backup) => (used.has(backup.image) ? { ...backup, recordedAtMs: nowMs } : backup))
+  // An image with a date in the future may belong to any earlier state.
+  const backups = stored.backups.map((backup) => ({
+    ...backup,
+    timeMs: isInFuture(backup.timeMs, nowMs) ? (states[0]?.timeMs ?? nowMs) : backup.timeMs,
+    recordedAtMs: used.has(backup.image) || isInFuture(backup.recordedAtMs, nowMs) ? nowMs : backup.recordedAtMs,
+  }))
   const isNeeded = ({ image, timeMs, recordedAtMs }: Backup): boolean =>
     used.has(image) || states.some((state) => state.timeMs >= timeMs && state.timeMs <= recordedAtMs)
   return keepOnly({ ...stored, backups }, backups.filter(isNeeded))

@@ -1,6 +1,7 @@
 /** Decides when the backups of a volume are tested, and which services start on them. Pure. */
 import type { RestoreTestPlan, TestedService } from '../../../proto/gen/backup.ts'
 import type { BackupRepository, Volume } from '../../../proto/gen/objects.ts'
+import { toWaitStart } from '../../shared/base/dates.ts'
 import { DATABASES, findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, toUser, trackedMounts } from '../volumes/mounts.ts'
@@ -16,12 +17,12 @@ const AFTER_FAILURE_MS = 24 * HOUR_MS
 const AFTER_POSTPONING_MS = 6 * HOUR_MS
 
 /** Returns 0 without a backup. */
-export function planTest({ backups: [oldest], test, testPostponed }: BackupRepository): number {
+export function planTest({ backups: [oldest], test, testPostponed }: BackupRepository, nowMs: number): number {
   if (oldest === undefined) return 0
   const plannedMs = test
-    ? test.atMs + (test.error === '' ? TEST_PERIOD_MS : AFTER_FAILURE_MS)
+    ? toWaitStart(test.atMs, nowMs) + (test.error === '' ? TEST_PERIOD_MS : AFTER_FAILURE_MS)
     : oldest.timeMs + FIRST_TEST_MS
-  return Math.max(plannedMs, testPostponed ? testPostponed.atMs + AFTER_POSTPONING_MS : 0)
+  return Math.max(plannedMs, testPostponed ? toWaitStart(testPostponed.atMs, nowMs) + AFTER_POSTPONING_MS : 0)
 }
 
 /** Returns the known databases and the services with a restore command that use the volumes. */

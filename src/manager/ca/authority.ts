@@ -6,6 +6,7 @@ import 'reflect-metadata'
 import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
+import { FIRST_POSSIBLE_DATE_MS } from '../../shared/base/dates.ts'
 import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { unitOfRole, type NodeRoleName } from '../../shared/peer/identity.ts'
@@ -52,7 +53,7 @@ export async function createRoot(
     serialNumber: serialNumber(components.random),
     name: `CN=${name}`,
     notBefore: ROOT_BEGINNING,
-    notAfter: new Date(nowMs + ROOT_LIFE_MS),
+    notAfter: new Date(Math.max(nowMs, FIRST_POSSIBLE_DATE_MS) + ROOT_LIFE_MS),
     keys,
     signingAlgorithm: SIGNING,
     extensions: [

@@ -9,7 +9,8 @@ import {
   nameOf,
   refusal,
 } from '../../shared/access/index.ts'
-import type { HeldCredential } from '../../shared/access/index.ts'
+import { isInForce, type HeldCredential } from '../../shared/access/index.ts'
+import { CLOCK_SKEW_MS, isInFuture } from '../../shared/base/dates.ts'
 import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { hostsOf, sourcesOfServices } from '../../shared/http-routes/index.ts'
@@ -116,7 +117,7 @@ function findLink(view: ReadView, codeHash: string, nowMs: number) {
     view,
     ({ started, makesKey, secretHash }) => !started && !makesKey && secretHash === codeHash,
   )
-  if (found !== undefined && found.session.notAfterMs > nowMs) return found
+  if (found !== undefined && isInForce(found.session, nowMs)) return found
   throw unauthenticated('link-used', 'this link was already used, or has expired')
 }
 
@@ -125,7 +126,9 @@ function usePasskey(view: ReadView, { credential, counter, challengeMs }: Passke
   for (const user of view.list('user')) {
     const stored = user.passkeys.find((each) => each.credential?.id === credential?.id)
     const held = stored && listCredentials(user).find((each) => each.id === credential?.id)
-    if (stored?.credential === undefined || held === undefined || challengeMs <= stored.challengeMs) continue
+    if (stored?.credential === undefined || held === undefined) continue
+    // A login while the clock was ahead must not block all later ones.
+    if (challengeMs <= stored.challengeMs && !isInFuture(stored.challengeMs, nowMs, CLOCK_SKEW_MS)) continue
     const used = { ...stored, counter, challengeMs, credential: { ...stored.credential, usedAtMs: nowMs } }
     const passkeys = user.passkeys.map((each) => (each === stored ? used : each))
     const session = UserSession.create({ id, credential: { ...inherit(held, user.id, nowMs), id } })
@@ -170,7 +173,7 @@ function putSession(view: WriteView, user: StoredUser, draft: UserSession, nowMs
   }
   const lifeMs = draft.started ? SESSION_MS : draft.makesKey ? KEY_LINK_MS : LINK_MS
   const session = { ...draft, createdAtMs: nowMs, notAfterMs: Math.min(lastMs, nowMs + lifeMs) }
-  const all = [...user.sessions.filter((each) => each.id !== session.id && each.notAfterMs > nowMs), session]
+  const all = [...user.sessions.filter((each) => each.id !== session.id && isInForce(each, nowMs)), session]
   const sessions = [true, false].flatMap((kind) => all.filter(({ started }) => started === kind).slice(-MAX_SESSIONS))
   view.update('user', { ...user, sessions })
   changeSettings(view)

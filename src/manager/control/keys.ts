@@ -5,6 +5,7 @@ import type { RemoveAccessRequest, RemovedAccess, UserCaller } from '../../../pr
 import type { Credential, StoredUser, StoredUser_Certificate as Certificate } from '../../../proto/gen/objects.ts'
 import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { failedPrecondition, invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { signApiLeaf } from '../ca/authority.ts'
@@ -47,7 +48,8 @@ export function keyHandlers(parts: ControlParts) {
         // A copied id must not hide the passkey of somebody else.
         if ([...view.list('user')].some(({ passkeys }) => passkeys.some(({ handle }) => handle === passkey.handle)))
           throw badField('Response', 'this passkey was already added')
-        const kept = user.passkeys.filter(({ credential }) => (credential?.lastDateMs ?? 0) > nowMs)
+        const { earliestMs } = readDate(systemClock)
+        const kept = user.passkeys.filter(({ credential }) => (credential?.lastDateMs ?? 0) > earliestMs)
         if (kept.length >= MAX_KEYS) throw tooMany(user, 'passkeys')
         const credential = { ...inherit(session, user.id, nowMs), id, name: checkName(passkey.credential?.name ?? '') }
         view.update('user', { ...user, passkeys: [...kept, { ...passkey, credential }] })
@@ -105,7 +107,8 @@ interface KeyPlan {
   readonly user: StoredUser
   readonly notAfterMs: number
   readonly lastDateMs: number
-  store(view: WriteView, issued: Certificate): void
+  /** Drops the keys that had expired at `earliestMs`. */
+  store(view: WriteView, issued: Certificate, earliestMs: number): void
 }
 
 async function issueCertificate(parts: ControlParts, request: ApiCertificateRequest): Promise<ApiCertificate> {
@@ -114,7 +117,8 @@ async function issueCertificate(parts: ControlParts, request: ApiCertificateRequ
   const { caPem, caKeyPem } = store.view(requireSettings)
   const isServer = request.user === '' && request.serverNames.length > 0
   const plan = isServer ? undefined : store.view((view) => planKey(view, request, nowMs))
-  const { notAfterMs = nowMs + MAX_VALID_MS, lastDateMs } = plan ?? {}
+  // A server keeps its certificate until it restarts, so the end must not depend on the clock at its start.
+  const { notAfterMs = new X509Certificate(caPem).validToDate.getTime(), lastDateMs } = plan ?? {}
   const leaf = {
     publicKey: parsePublicKey(request.publicKeyPem),
     commonName: plan === undefined ? 'essaim-api' : nameOf(plan.user),
@@ -126,7 +130,11 @@ async function issueCertificate(parts: ControlParts, request: ApiCertificateRequ
   if (plan !== undefined)
     await store.update((view) => {
       // The link may have been used, or the caller removed, during the signing.
-      planKey(view, { ...request, user: request.user && plan.user.id }, nowMs).store(view, issued)
+      planKey(view, { ...request, user: request.user && plan.user.id }, nowMs).store(
+        view,
+        issued,
+        readDate(systemClock).earliestMs,
+      )
       changeSettings(view)
     })
   return { certificatePem, caPem, notAfterMs, lastDateMs }
@@ -156,9 +164,15 @@ function planIssue(
   const user = findUser(view, request.user)
   const lastDateMs = nowMs + Math.max(validMs, renewableMs)
   const terms = { ...inherit(caller, user.id, nowMs), name: checkName(name), lastDateMs, keyLifeMs: validMs }
-  const store: KeyPlan['store'] = (writable, issued) => {
+  const store: KeyPlan['store'] = (writable, issued, earliestMs) => {
     // Whoever had an old key may have made the others with it.
-    addKey(writable, keepOld ? user : { ...user, certificates: [], passkeys: [], sessions: [] }, issued, terms)
+    addKey(
+      writable,
+      keepOld ? user : { ...user, certificates: [], passkeys: [], sessions: [] },
+      issued,
+      terms,
+      earliestMs,
+    )
     if (!keepOld) endLinksOf(writable, user.id)
   }
   return { user, notAfterMs: nowMs + validMs, lastDateMs, store }
@@ -167,7 +181,8 @@ function planIssue(
 function planLogin(link: HeldCredential, name: string, nowMs: number): KeyPlan {
   const { user, id, creatorIds, lastDateMs, keyLifeMs } = link
   const terms = { id, name, createdAtMs: nowMs, usedAtMs: 0, creatorIds, lastDateMs, keyLifeMs }
-  const store: KeyPlan['store'] = (view, issued) => addKey(view, withoutCredentials(user, new Set([id])), issued, terms)
+  const store: KeyPlan['store'] = (view, issued, earliestMs) =>
+    addKey(view, withoutCredentials(user, new Set([id])), issued, terms, earliestMs)
   return { user, notAfterMs: Math.min(nowMs + keyLifeMs, lastDateMs), lastDateMs, store }
 }
 
@@ -185,8 +200,8 @@ function planRenewal({ user, proof, notAfterMs, lastDateMs, keyLifeMs }: HeldCre
 }
 
 /** Drops the expired keys. */
-function addKey(view: WriteView, user: StoredUser, issued: Certificate, terms: Credential): void {
-  const kept = user.certificates.filter((key) => (key.next ?? key).notAfterMs > terms.createdAtMs)
+function addKey(view: WriteView, user: StoredUser, issued: Certificate, terms: Credential, earliestMs: number): void {
+  const kept = user.certificates.filter((key) => (key.next ?? key).notAfterMs > earliestMs)
   if (kept.length >= MAX_KEYS) throw tooMany(user, 'keys')
   const credential = { ...terms, id: toKeyId(issued.fingerprint) }
   view.update('user', { ...user, certificates: [...kept, { ...issued, credential }] })

@@ -10,6 +10,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
@@ -76,7 +77,7 @@ export function createStatusHandlers(components: StatusComponents) {
       store.update((view) => {
         const targets = listTargets(view)
         const name = chooseName(targets, request)
-        const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: clock.wallMs() }
+        const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: readDate(clock).earliestMs }
         writeTargets(view, [...targets, target])
         return target
       }),
@@ -145,7 +146,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     splitVolumes: listSplitVolumes(view),
     sharingServers: listSharingServers(view),
     strayData: listStrayData(view, request),
-    backups: toBackupFacts(view, computeOverview(view, nowMs).items),
+    backups: toBackupFacts(view, computeOverview(view, readDate(clock).latestMs).items),
     releases: listNewestReleases(view),
     repositories: listGitFacts?.(view) ?? [],
     missingBuilders: listMissingBuilders?.(view) ?? [],

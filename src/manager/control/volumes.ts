@@ -8,6 +8,7 @@ import type {
   VolumeList,
 } from '../../../proto/gen/control.ts'
 import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { CallContext } from '../rpc/contract.ts'
@@ -27,7 +28,7 @@ const FILTER_KEYS = ['name', 'node', 'label', 'driver', 'dangling']
 export function volumeHandlers({ store, wholeStore = store, clock, random, replication }: ControlParts) {
   const withSafety = (view: ReadView): ((details: VolumeDetails) => VolumeDetails) => {
     // A user's view has no backups. It gets the summaries only of the volumes that it sees.
-    const summaries = wholeStore.view((whole) => summarizeBackups(whole, clock.wallMs()))
+    const summaries = wholeStore.view((whole) => summarizeBackups(whole, readDate(clock).latestMs))
     return (details) => {
       const { volume, status } = details
       const lagsMs = (volume && replication?.readLagsMs(volume)) ?? {}

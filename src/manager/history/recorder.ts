@@ -2,6 +2,7 @@
 import type { Empty, HistoryEvents, HistoryEvents_Item } from '../../../proto/gen/control.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
@@ -87,7 +88,7 @@ export class HistoryRecorder implements LeaderLoop {
     if (this.#waiting.length >= MAX_WAITING) return
     // Nodes choose their hostnames and errors.
     const cleaned = { Text: shorten(Text, MAX_SENTENCE_LENGTH), ...(Node && { Node: shorten(Node) }) }
-    this.#waiting.push({ atMs: this.#clock.wallMs(), count, json: JSON.stringify({ ...event, ...cleaned }) })
+    this.#waiting.push({ atMs: readDate(this.#clock).latestMs, count, json: JSON.stringify({ ...event, ...cleaned }) })
     this.#arrival.resolve(undefined)
     this.#arrival = Promise.withResolvers()
   }

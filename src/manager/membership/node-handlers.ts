@@ -2,6 +2,7 @@
  * Handlers for ListNodes, GetNode, UpdateNode and RemoveNode. They run on the leader, because only it knows which
  * managers are reachable.
  */
+import { readDate } from '../../shared/base/dates.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { ControlService } from '../../../proto/gen/control.ts'
@@ -72,7 +73,7 @@ export function createNodeHandlers(components: NodeHandlerComponents): NodeHandl
       const nowMs = components.clock.wallMs()
       const tasks = store.view((view) => [...view.tasks({ nodeId: node.id })].map((task) => task.id))
       await batch(store, tasks, (view, taskId) => orphan(view, taskId, nowMs), { signal })
-      await store.update((view) => removeNode(view, node.id, nowMs), signal)
+      await store.update((view) => removeNode(view, node.id, readDate(components.clock).earliestMs), signal)
       return {}
     },
   }

@@ -41,8 +41,9 @@ export class ActionWriter {
   ): ByteRange | undefined {
     const version = base?.meta?.version ?? 0
     if (object === undefined) return base === undefined ? undefined : this.#writeRemoval(kind, id, version)
-    const { createdAtMs = 0, updatedAtMs = 0, specBase = 0 } = object.meta ?? {}
-    const written = { ...object, meta: { version, createdAtMs, updatedAtMs, specBase } } as StoredObject
+    const { createdAtMs = 0, updatedAtMs = 0, specBase = 0, createdDateMs, updatedDateMs } = object.meta ?? {}
+    const meta = { version, createdAtMs, updatedAtMs, specBase, createdDateMs, updatedDateMs }
+    const written = { ...object, meta } as StoredObject
     const action = base === undefined ? StoreActionKind.CREATE : StoreActionKind.UPDATE
     if (kind !== 'task') return this.write(action, kind, written, 0)
     const task = written as Task

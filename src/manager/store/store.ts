@@ -1,5 +1,6 @@
 /** The store: runs transactions, proposes entries, applies committed entries and answers reads. */
-import { sleep, type Clock, type Timer } from '../../shared/base/clock.ts'
+import { sleep, type Clock, type DateRange, type Timer } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { canceled, resourceExhausted } from '../../shared/base/errors.ts'
 import { planEntry } from './apply.ts'
 import { ActionWriter, decodeTransaction } from './codec.ts'
@@ -79,7 +80,7 @@ class MemoryStore implements Store {
   }
 
   draft<T>(write: (view: WriteView) => NotPromise<T>): T {
-    return write(new Overlay(this.#tables, this.clock.wallMs(), 0))
+    return write(new Overlay(this.#tables, this.clock, 0))
   }
 
   watch<T>(read: (view: ReadView) => T, options: WatchOptions = {}): { readonly initial: T; readonly watch: Watch } {
@@ -202,7 +203,7 @@ class Batch {
   #bytes = 0
 
   constructor(tables: Tables, clock: Clock, firstVersion: number) {
-    this.#overlay = new Overlay(tables, clock.wallMs(), firstVersion)
+    this.#overlay = new Overlay(tables, clock, firstVersion)
   }
 
   get nextVersion(): number {
@@ -274,15 +275,16 @@ function tooLarge(unit: string, actual: number, limit: number): Error {
 
 /** Speed of `RecordClock` while it is ahead of the machine's clock. Delays become only slightly longer. */
 const SLOWED = 0.9
+/** With a larger lead, it runs at full speed. Catching up would lengthen all delays for days or years. */
+const MAX_SLOWED_LEAD_MS = 2 * 3_600_000
 
 /**
  * A clock that never goes back. Deadlines in the store are wall-clock times. If the clock were set back by an hour, a
  * restart would be delayed by an hour. The same would happen with a new leader whose clock is behind the previous
  * leader's.
  *
- * This clock follows the machine's clock and is never behind the latest time in the store. While it is ahead of the
- * machine's clock, it runs at 90 % speed until the machine's clock has caught up. So a leader whose clock was years
- * ahead leaves wrong dates in the store, but delays no deadlines. Certificates use the machine's clock.
+ * This clock follows the machine's clock and is never behind the latest time in the store. After a leader's clock was
+ * years ahead, this one stays ahead. So its times only order events and measure delays. `readDate` returns the date.
  */
 export class RecordClock implements Clock {
   readonly #system: Clock
@@ -301,8 +303,14 @@ export class RecordClock implements Clock {
     const monotonicMs = this.#system.monotonicMs()
     const passedMs = monotonicMs - this.#readAtMs
     this.#readAtMs = monotonicMs
-    this.#nowMs = Math.max(this.#system.wallMs(), this.#nowMs + SLOWED * passedMs, this.#latestMs())
+    const machineMs = this.#system.wallMs()
+    const speed = this.#nowMs + passedMs - machineMs > MAX_SLOWED_LEAD_MS ? 1 : SLOWED
+    this.#nowMs = Math.max(machineMs, this.#nowMs + speed * passedMs, this.#latestMs())
     return Math.floor(this.#nowMs)
+  }
+
+  dateRange(): DateRange {
+    return readDate(this.#system)
   }
 
   monotonicMs(): number {

@@ -5,7 +5,10 @@
  * read the committed object cannot overwrite a change that the batch made later.
  */
 import type { Cluster, Meta, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound } from '../../shared/base/errors.ts'
+import { OBJECT_DATES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ObjectKind, ObjectKinds, TaskQuery, WriteView } from './contract.ts'
 import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'
@@ -40,16 +43,21 @@ interface Undo {
 
 export class Overlay implements WriteView {
   readonly #tables: Tables
+  /** The time of all changes of the batch, which runs without a pause. */
   readonly #nowMs: number
+  /** Their date, if the store's clock is ahead of it. */
+  readonly #dateMs: number | undefined
   readonly #pending: Record<ObjectKind, Map<string, Pending>>
   /** Changes of the current transaction, oldest first. */
   #undo: Undo[] = []
   #version: number
 
-  /** @param nowMs time of all changes of the batch, which runs without a pause */
-  constructor(tables: Tables, nowMs: number, firstVersion: number) {
+  constructor(tables: Tables, clock: Clock, firstVersion: number) {
     this.#tables = tables
-    this.#nowMs = nowMs
+    this.#nowMs = clock.wallMs()
+    const { latestMs } = readDate(clock)
+    const needsDate = isInFuture(this.#nowMs, latestMs) && (tables.cluster()?.featureLevel ?? 0) >= OBJECT_DATES_LEVEL
+    this.#dateMs = needsDate ? Math.floor(latestMs) : undefined
     this.#version = firstVersion
     this.#pending = Object.fromEntries(KIND_ORDER.map((kind) => [kind, new Map()])) as unknown as Record<
       ObjectKind,
@@ -109,7 +117,14 @@ export class Overlay implements WriteView {
     }
     this.#claimName(kind, object)
     const now = this.#nowMs
-    const next = this.#stamped(object, { version: 0, createdAtMs: now, updatedAtMs: now, specBase: 0 })
+    const next = this.#stamped(object, {
+      version: 0,
+      createdAtMs: now,
+      updatedAtMs: now,
+      createdDateMs: this.#dateMs,
+      updatedDateMs: this.#dateMs,
+      specBase: 0,
+    })
     this.#set({ kind, id: object.id, base, object: next, encoded: undefined }, before)
   }
 
@@ -123,6 +138,8 @@ export class Overlay implements WriteView {
       version: 0,
       createdAtMs,
       updatedAtMs: this.#nowMs,
+      createdDateMs: stored.meta?.createdDateMs,
+      updatedDateMs: this.#dateMs,
       specBase: specBaseOf(base, object),
     })
     // Uses the stored object's id, because comparing identical string objects is faster.

@@ -8,6 +8,7 @@
 import type { AlertTarget } from '../../../proto/gen/objects.ts'
 import type { ProblemList } from '../../../proto/gen/status.ts'
 import type { AlertMessage } from '../../shared/api-types/status.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { toApiProblem } from '../../shared/problems/index.ts'
 import { deliver } from './deliver.ts'
@@ -77,7 +78,7 @@ export class Alerts {
       isHidden: (id) => !listed.has(id) && (covered.has(id) || !hasMajority),
       // After a long pause, one observation must not decide alone.
       elapsedMs: Math.min(clock.monotonicMs() - this.#observedMs, delayMs / 2),
-      nowMs: clock.wallMs(),
+      nowMs: readDate(clock).latestMs,
       delayMs,
       createId: newClusterObjectId,
     })

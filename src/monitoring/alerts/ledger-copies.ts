@@ -3,6 +3,7 @@ import { mkdir, readFile, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -54,7 +55,11 @@ export class LedgerCopies {
   }
 
   add(changes: Partial<Ledger>): void {
-    this.#ledger = mergeLedgers(this.#ledger, { ...EMPTY_LEDGER, ...changes }, this.#components.clock.wallMs())
+    this.#ledger = mergeLedgers(
+      this.#ledger,
+      { ...EMPTY_LEDGER, ...changes },
+      readDate(this.#components.clock).earliestMs,
+    )
   }
 
   /** Updates the copies that are behind. Never rejects: an alert about a full disk or a lost manager must be sent. */

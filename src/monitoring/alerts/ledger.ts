@@ -130,7 +130,10 @@ function updateSightings(alerts: readonly Alert[], seen: Sightings, observation:
 }
 
 function computeFlapFactor(alerts: readonly Alert[], { problem, startedMs }: Alert): number {
-  const earlier = alerts.filter((each) => each.problem.ID === problem.ID && each.endedMs > startedMs - FLAP_WINDOW_MS)
+  const earlier = alerts.filter(
+    (each) =>
+      each.problem.ID === problem.ID && each.endedMs !== 0 && Math.abs(startedMs - each.endedMs) < FLAP_WINDOW_MS,
+  )
   return Math.min(4 ** earlier.length, MAX_FLAP_FACTOR)
 }
 

@@ -19,6 +19,7 @@ import { enableShrinking } from './sqlite.ts'
 const SCHEMA = `
   PRAGMA journal_mode = WAL;
   PRAGMA journal_size_limit = 1000000;
+  -- Only Essaim 0.2 reads expired_until_ms.
   CREATE TABLE IF NOT EXISTS own (origin TEXT NOT NULL, expired_until_ms INTEGER NOT NULL);
   CREATE TABLE IF NOT EXISTS progress (origin TEXT PRIMARY KEY, sequence INTEGER NOT NULL);
   CREATE TABLE IF NOT EXISTS records (
@@ -32,8 +33,6 @@ const SCHEMA = `
   CREATE INDEX IF NOT EXISTS by_share ON records (share, atMs, bytes);`
 const COLUMNS = 'origin, sequence, atMs, keepMs, kind, subject, stack, user, data'
 
-/** A wrong clock must not delete everything. One clean-up moves the time of expiry by at most this much. */
-const MAX_EXPIRY_STEP_MS = 24 * 3_600_000
 /** The size is checked whenever this part of the limit has been added. */
 const SIZE_CHECKS = 100
 /** The previous thread may still be closing the file. */
@@ -136,10 +135,7 @@ export class HistoryDatabase {
 
   /** Deletes the records whose time is over. */
   expire(nowMs: number): void {
-    this.#db
-      .prepare('UPDATE own SET expired_until_ms = iif(expired_until_ms = 0, :now, min(:now, expired_until_ms + :step))')
-      .run({ now: nowMs, step: MAX_EXPIRY_STEP_MS })
-    this.#db.exec('DELETE FROM records WHERE atMs + keepMs < (SELECT expired_until_ms FROM own)')
+    this.#db.prepare('DELETE FROM records WHERE atMs + keepMs < ?').run(nowMs)
   }
 
   close(): void {

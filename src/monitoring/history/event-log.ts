@@ -106,7 +106,8 @@ export class EventLog {
     const lines = [...events].map((event) => `\n${JSON.stringify({ ...event, stack: event[EVENT_STACK] })}`)
     await appendFile(this.#path(number), lines.join(''), { mode: 0o600 })
     const { size } = await stat(this.#path(number))
-    this.#files = this.#files.with(-1, { number, bytes: size, writtenAtMs: this.#clock.wallMs() })
+    const writtenAtMs = Math.max(this.#files.at(-1)?.writtenAtMs ?? 0, this.#clock.wallMs())
+    this.#files = this.#files.with(-1, { number, bytes: size, writtenAtMs })
     this.#unwritten = this.#unwritten.filter((event) => !events.has(event))
   }
 

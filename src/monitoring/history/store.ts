@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -102,7 +103,7 @@ export class ManagerHistoryStore implements HistoryStore {
   add(record: NewRecord, { mayWait = false } = {}): void {
     const { clock, manager } = this.#components
     if (manager() === undefined) return
-    const full = { stack: '', user: '', atMs: clock.wallMs(), keepMs: DEFAULT_KEEP_MS, ...record }
+    const full = { stack: '', user: '', atMs: readDate(clock).latestMs, keepMs: DEFAULT_KEEP_MS, ...record }
     const waiting = this.#unsaved.reduce((count, { kind }) => count + Number(kind === record.kind), 0)
     if (waiting >= MAX_UNSAVED_RECORDS || Buffer.byteLength(JSON.stringify(full)) > MAX_RECORD_BYTES) {
       this.#lostRecords += 1
@@ -176,7 +177,7 @@ export class ManagerHistoryStore implements HistoryStore {
     if (path === undefined) await this.#database?.stop()
     else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {
       this.#remembered.clear()
-      await this.#open().call('expire', clock.wallMs())
+      await this.#open().call('expire', readDate(clock).earliestMs)
       this.#nextExpiryMs = clock.monotonicMs() + EXPIRY_PERIOD_MS
     } else if (clock.monotonicMs() >= this.#nextIdleCheckMs) {
       this.#nextIdleCheckMs = clock.monotonicMs() + IDLE_CHECK_MS

@@ -1,5 +1,6 @@
 /** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their folders. */
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
@@ -121,7 +122,7 @@ class FolderDisk implements ClusterDisk {
     return this.#table.changes.run(name, async () => {
       const volume = this.#unmounted(name)
       if (keepAs === '') {
-        await this.#hide(await this.#table.update(volume, { retiredAtMs: this.#clock.wallMs() }))
+        await this.#hide(await this.#table.update(volume, { retiredAtMs: readDate(this.#clock).latestMs }))
         this.#table.delete(name)
       } else await this.#rename(volume, keepAs)
       this.#emit('destroy', name, { driver: driverOf(volume) })
@@ -140,7 +141,10 @@ class FolderDisk implements ClusterDisk {
     const name = this.#table.has(wanted) ? `${wanted}-${dataIdOf(volume).slice(0, 8)}` : wanted
     checkName(name)
     await this.#table.changes.run(name, async () => {
-      const announced = await this.#table.update(volume, { renamedTo: name, retiredAtMs: this.#clock.wallMs() })
+      const announced = await this.#table.update(volume, {
+        renamedTo: name,
+        retiredAtMs: readDate(this.#clock).latestMs,
+      })
       const folder = this.#folders.folderOf({ ...volume, name })
       await this.#folders.move(announced, folder)
       this.#table.delete(volume.name)
@@ -218,7 +222,7 @@ class FolderDisk implements ClusterDisk {
       await this.#delete('@staged', dataId)
       return
     }
-    const retired = { ...record, retiredAtMs: this.#clock.wallMs() }
+    const retired = { ...record, retiredAtMs: readDate(this.#clock).latestMs }
     await this.#folders.write(retired)
     await this.#hide(retired)
     this.#folders.shelf('@staged').delete(dataId)

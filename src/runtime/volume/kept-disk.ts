@@ -5,6 +5,7 @@
 import { statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
+import { correctDates, readDate } from '../../shared/base/dates.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { runConfined, WRITE_FILES } from '../confined/index.ts'
@@ -98,6 +99,22 @@ export class KeptDisk {
     // A snapshot is on the disk already.
     if (driver === 'local') await syncFilesystem(path)
     await this.#update('@points', dataId, { description, point })
+  }
+
+  /** Corrects the dates that points and removed volumes got while the clock was ahead. They would count as the newest. */
+  async correctDates(): Promise<void> {
+    const all = this.list().filter(({ state }) => state === 'point' || state === 'removed')
+    // Points that were captured together keep a common date.
+    const storedMs = [...new Set(all.map(({ timeMs }) => timeMs))].sort((a, b) => a - b)
+    const correctedMs = correctDates(storedMs, readDate(this.#clock))
+    // The oldest comes first, so that an interruption leaves them in order.
+    for (const [index, timeMs] of correctedMs.entries()) {
+      if (timeMs === storedMs[index]) continue
+      for (const { dataId, point } of all.filter((data) => data.timeMs === storedMs[index])) {
+        if (point) await this.#update('@points', dataId, { point: { ...point, timeMs } })
+        else await this.#update('@removed', dataId, { retiredAtMs: timeMs })
+      }
+    }
   }
 
   /** Marks a removed volume to count as `revived` from the moment at which the staged volume is installed. */

@@ -1,6 +1,7 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import {
   conflict,
   failedPrecondition,
@@ -214,7 +215,7 @@ export class Volumes implements VolumeService {
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
       refuseLocked(volume)
       if (this.#isOnlyNeeded(name)) throw neededByService(name)
-      if (volume.description) await this.#volumes.shelve(volume, this.#clock.wallMs())
+      if (volume.description) await this.#volumes.shelve(volume, readDate(this.#clock).latestMs)
       else await this.#volumes.erase(volume, options)
       this.#emit('destroy', name, { driver: driverOf(volume) })
     })

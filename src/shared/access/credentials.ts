@@ -5,6 +5,7 @@ import {
   type StoredUser_Certificate,
   type UserSession,
 } from '../../../proto/gen/objects.ts'
+import { CLOCK_SKEW_MS, isInFuture } from '../base/dates.ts'
 import { nameOf } from './users.ts'
 
 export const DEFAULT_KEY_LIFE_MS = 365 * 24 * 3_600_000
@@ -59,4 +60,12 @@ export function withoutCredentials(user: StoredUser, ids: ReadonlySet<string>): 
     passkeys: user.passkeys.filter(({ credential }) => !ids.has(credential?.id ?? '')),
     sessions: user.sessions.filter(({ id }) => !ids.has(id)),
   }
+}
+
+/** Returns false after the end of a login. A session or link that was made while the clock was ahead would last too long. */
+export function isInForce(
+  { createdAtMs = 0, notAfterMs }: { readonly createdAtMs?: number; readonly notAfterMs: number },
+  nowMs: number,
+): boolean {
+  return notAfterMs > nowMs && !isInFuture(createdAtMs, nowMs, CLOCK_SKEW_MS)
 }

@@ -41,7 +41,7 @@ export {
 export { claimObject, claimService, withoutShortName } from './claims.ts'
 export { findBuildContainment, findHostUse, findTaskContainment, isContained, namesHostGateway } from './containment.ts'
 export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
-export { DEFAULT_RENEWABLE_MS, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
+export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { judgeDumpNode, judgeRestore, judgeRestoredVolume } from './restores.ts'
 export { listDomainGrants } from './routes.ts'

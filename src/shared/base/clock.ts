@@ -10,12 +10,22 @@ export interface Timer {
   clear(): void
 }
 
+/** The true date is one of these two, in milliseconds since the Unix epoch. They differ after the clock has jumped. */
+export interface DateRange {
+  readonly earliestMs: number
+  readonly latestMs: number
+  /** True if the machine's clock shows the earlier one. */
+  readonly isSetBack: boolean
+}
+
 export interface Clock {
   /**
    * Milliseconds since the Unix epoch. The value can jump when an administrator sets the clock. Use it to record when
    * something happened, and not for deadlines. The exception is `Store.clock`, whose wall time never goes back.
    */
   wallMs(): number
+  /** Only clocks that notice jumps have this. Use `readDate` for what is stored, or deleted by age. */
+  dateRange?(): DateRange
   /** Milliseconds since an arbitrary start. The value never decreases. */
   monotonicMs(): number
   /** The processor time that this thread has used, in milliseconds. A simulated clock has none. */

@@ -23,6 +23,9 @@ export const ESTIMATES_LEVEL = 9
 /** Needed for `HttpService.stage`. An earlier leader would take the counts of a stage for those of a task. */
 export const WHOLE_STACK_LEVEL = 9
 
+/** Needed for the dates in `Meta`, which an earlier build drops. */
+export const OBJECT_DATES_LEVEL = 9
+
 /** Needed for `HttpSettings.proxy_protocol_from`, which an earlier build drops. */
 export const PROXY_PROTOCOL_LEVEL = 8
 

@@ -6,6 +6,7 @@
  * one as its cause. `findProblems` then reports only the cause, so a dead node is one problem and not forty.
  */
 import type { Problem } from '../../../proto/gen/status.ts'
+import { toDate } from '../base/dates.ts'
 import { findBackupProblems } from './backups.ts'
 import { findBuilderProblems } from './builders.ts'
 import { findContainerProblems } from './containers.ts'
@@ -59,9 +60,13 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   // A broken preview is normal, and must wake nobody.
   const previews = new Set(repositories.flatMap((repository) => repository.previews))
   const reported = findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))
-  return foldEffects(reported.map((finding) => withRecentRelease(facts, finding))).sort(
+  return foldEffects(reported.map((finding) => withDate(facts, withRecentRelease(facts, finding)))).sort(
     (a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1),
   )
+}
+
+function withDate({ nowMs, dateMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
+  return { ...finding, sinceMs: toDate(finding.sinceMs, { updatedAtMs: nowMs, updatedDateMs: dateMs }) }
 }
 
 function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {

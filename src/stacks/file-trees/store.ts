@@ -15,6 +15,7 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../shared/base/clock.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import {
   dataLoss,
   ignoreErrno,
@@ -81,8 +82,10 @@ export class FileStore {
   /** Removes old trees, and those of stacks that no longer exist. */
   async collect(stacks: readonly string[]): Promise<void> {
     const kept = new Set(stacks.map(toFolderName))
+    const { clock } = this.#options
+    const jumpMs = clock.wallMs() - readDate(clock).earliestMs
     for (const name of await namesIn(this.#options.root))
-      await this.#named(name).collect(kept.has(name) ? KEPT_MS : IN_USE_MS)
+      await this.#named(name).collect(jumpMs + (kept.has(name) ? KEPT_MS : IN_USE_MS))
   }
 
   /** Lets `yieldOne` take these trees, because their releases have ended. One that was used since this time stays. */
@@ -239,7 +242,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     for (const name of ['objects', 'trees']) mkdirSync(join(this.#folder, name), { recursive: true, mode: 0o700 })
     if (this.#usedBytes === undefined) await this.#count()
     const path = join(this.#folder, 'trees', tree.slice('sha256:'.length))
-    const now = new Date(this.#options.clock.wallMs())
+    const now = new Date(readDate(this.#options.clock).latestMs)
     writeFileSync(path, '')
     utimesSync(path, now, now)
   }

@@ -2,6 +2,7 @@
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { BUILT_PREFIX, digestIn } from '../../shared/base/built-images.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
 import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
@@ -116,7 +117,7 @@ export class HeldImages {
     // The container of an ended task may still have an image. A later order names it again.
     for (const name of obsolete.filter((each) => each.startsWith(BUILT_PREFIX)))
       await bestEffort('remove an obsolete image', () => images.remove(name, { force: false, prune: true }))
-    logs.keep(keys, clock.wallMs() - NEW_LOG_MS)
+    logs.keep(keys, readDate(clock).earliestMs - NEW_LOG_MS)
     await builder.keepScopes(stacks.flatMap((stack) => [toScope(stack, false), toScope(stack, true)]))
     await store.collect([...stacks, ...uploadScopes])
   }

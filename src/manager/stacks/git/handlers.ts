@@ -7,6 +7,7 @@ import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { readDate } from '../../../shared/base/dates.ts'
 import { invalidArgument, notFound, permissionDenied, resourceExhausted } from '../../../shared/base/errors.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -73,7 +74,7 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
     },
 
     async recordGitResult(result: GitResult, { signal }: CallContext): Promise<GitSourceChange> {
-      await store.update((view) => recordResult(view, result, clock.wallMs()), signal)
+      await store.update((view) => recordResult(view, result, readDate(clock).latestMs), signal)
       return { stack: result.stack, source: store.view((view) => view.get('gitSource', result.stack)) }
     },
   }

@@ -1,6 +1,7 @@
 /** Notes how the releases from git have ended, keeps the rights of previews, and removes previews. */
 import { ReleaseState, type GitBranch, type GitSource, type Release } from '../../../../proto/gen/objects.ts'
-import type { Clock } from '../../../shared/base/clock.ts'
+import type { Clock, DateRange } from '../../../shared/base/clock.ts'
+import { CLOCK_SKEW_MS, isInFuture, readDate } from '../../../shared/base/dates.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { isAutomationPaused } from '../../service-state.ts'
 import { isInProgress, listReleases, listServices, releaseId } from '../releases/records.ts'
@@ -49,20 +50,22 @@ export class GitLoop extends RoundLoop {
       if (branches.some(needsPlace)) this.wakeWithin(previews.sleepMs)
     }
     const results = await Promise.allSettled(
-      busy.map(({ id }) => store.update((view) => step(view, id, clock.wallMs()), signal)),
+      busy.map(({ id }) => store.update((view) => step(view, id, readDate(clock)), signal)),
     )
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 }
 
-function step(view: WriteView, id: string, nowMs: number): void {
+function step(view: WriteView, id: string, { earliestMs, latestMs }: DateRange): void {
   const source = view.get('gitSource', id)
   if (source === undefined) return
   const removed = removePreviews(view, source)
-  const expired = isAutomationPaused(view) ? [] : findExpired(view, source, nowMs)
+  const expired = isAutomationPaused(view) ? [] : findExpired(view, source, earliestMs)
   const branches = source.branches.map((branch) => {
     if (removed.has(branch))
       return { ...branch, stack: '', url: '', release: 0, error: '', warnings: [], removing: false }
+    if (isInFuture(branch.handledAtMs, latestMs, CLOCK_SKEW_MS))
+      return withOutcome(view, { ...branch, handledAtMs: latestMs })
     return expired.includes(branch) ? { ...branch, removing: true } : withOutcome(view, branch)
   })
   writeSource(view, { ...source, branches })

@@ -38,7 +38,7 @@ export function listKeptImages(view: ReadView): KeptImages {
 }
 
 const listNewestFirst = (view: ReadView): readonly Release[] =>
-  [...view.list('release')].sort((a, b) => b.createdAtMs - a.createdAtMs)
+  [...view.list('release')].sort((a, b) => (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
 
 /** Returns what the nodes may delete when their space is short. */
 export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spareTrees'> {

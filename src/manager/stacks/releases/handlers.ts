@@ -4,6 +4,7 @@ import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../../prot
 import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { readDate } from '../../../shared/base/dates.ts'
 import {
   conflict,
   failedPrecondition,
@@ -141,7 +142,10 @@ function toRun({ store, clock, random, usage }: ReleaseHandlerParts, view: Write
   const nowMs = store.clock.wallMs()
   // A handler decides at once, and waits for no node.
   const outages = { silenceMs: () => 0, memoryOf: () => new RunMemory() }
-  return new Run({ view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: clock.wallMs(), ...outages }, release)
+  return new Run(
+    { view, random, usage, nowMs, awakeSinceMs: nowMs, dateMs: readDate(clock).latestMs, ...outages },
+    release,
+  )
 }
 
 function cancel(run: Run, user: string): void {
@@ -263,7 +267,7 @@ function start(
     ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
     commitSubject: planned.commitSubject,
     commitAuthor: planned.commitAuthor,
-    createdAtMs: parts.clock.wallMs(),
+    createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,
     points,

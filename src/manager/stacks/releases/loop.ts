@@ -3,6 +3,7 @@ import type { LogsReply, LogsRequest } from '../../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../../proto/gen/objects.ts'
 import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../../shared/base/clock.ts'
+import { readDate, updatedDateOf } from '../../../shared/base/dates.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
 import { untilAborted, whenSettled } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
@@ -172,7 +173,7 @@ export class ReleaseLoop extends RoundLoop {
       memoryOf: (release) => this.#memoryOf(release),
       nowMs: store.clock.wallMs(),
       awakeSinceMs: this.#awakeSinceMs,
-      dateMs: clock.wallMs(),
+      dateMs: readDate(clock).latestMs,
     }
   }
 
@@ -203,8 +204,14 @@ export class ReleaseLoop extends RoundLoop {
       stack,
       services.filter(({ spec }) => stackOfSpec(spec) === stack),
     )
-    if (services.length === 0 && newest && forgetAtMs(listReleases(view, stack)[0] ?? newest) <= context.nowMs)
+    if (services.length === 0 && newest && this.#forgetInMs(listReleases(view, stack)[0] ?? newest) <= 0)
       forgetStack(view, stack)
+  }
+
+  /** Returns the time until a removed stack is forgotten, or until that is checked again. */
+  #forgetInMs({ meta }: Release): number {
+    const ageMs = readDate(this.#components.clock).earliestMs - updatedDateOf(meta)
+    return FORGET_AFTER_MS - Math.max(0, ageMs)
   }
 
   /** For a step that can never succeed: it does not fit into a transaction, or has failed until the time limit. */
@@ -225,8 +232,9 @@ export class ReleaseLoop extends RoundLoop {
     if (newest === undefined || !isInProgress(newest)) this.#memories.delete(stack)
     if (newest === undefined || signal.aborted) return
     if (isCarriedOut(newest)) this.#active.add(stack)
-    if (isInProgress(newest)) this.#nextMs.set(stack, this.#components.store.clock.wallMs() + PERIOD_MS)
-    else if (!this.#services.has(stack)) this.#nextMs.set(stack, forgetAtMs(newest))
+    const nowMs = this.#components.store.clock.wallMs()
+    if (isInProgress(newest)) this.#nextMs.set(stack, nowMs + PERIOD_MS)
+    else if (!this.#services.has(stack)) this.#nextMs.set(stack, nowMs + this.#forgetInMs(newest))
     if (newest.failedTaskId === '' || newest.lastLines !== undefined || this.#reading.has(newest.id)) return
     this.#reading.add(newest.id)
     // If this fails, the leadership is lost, and the next leader reads the log.
@@ -279,5 +287,3 @@ export class ReleaseLoop extends RoundLoop {
     }, signal)
   }
 }
-
-const forgetAtMs = ({ meta }: Release): number => (meta?.updatedAtMs ?? 0) + FORGET_AFTER_MS

@@ -14,11 +14,14 @@ import { findEndReason, stackOfTask } from './status.ts'
 /** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
 const ABANDONED_AFTER_MS = 60_000
 const PERIOD_MS = 1_000
+/** A longer time between two checks means that the clock has jumped, or that the leader has stalled. */
+const MAX_PAUSE_MS = 15_000
 
 export class RunLoop extends RoundLoop {
   readonly #store: Store
-  /** No client could be seen while the cluster had no leader. */
-  #leadsSinceMs = 0
+  /** No client could be seen while the cluster had no leader, or in the time that the clock has skipped. */
+  #awakeSinceMs = 0
+  #checkedAtMs = 0
 
   constructor(components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }) {
     super(components, { name: 'runs' })
@@ -26,7 +29,7 @@ export class RunLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    this.#leadsSinceMs = this.#store.clock.wallMs()
+    this.#awakeSinceMs = this.#store.clock.wallMs()
     const unsubscribe = this.#store.onCommit(({ changes }) => {
       if (changes.some(({ kind, object }) => kind === 'task' && (object as Task).oneOff !== undefined)) this.wake()
     })
@@ -44,7 +47,9 @@ export class RunLoop extends RoundLoop {
     if (task === undefined) return
     const { oneOff } = task
     const nowMs = this.#store.clock.wallMs()
-    const isAbandoned = nowMs - Math.max(oneOff.seenAtMs, this.#leadsSinceMs) > ABANDONED_AFTER_MS
+    if (nowMs - this.#checkedAtMs > MAX_PAUSE_MS) this.#awakeSinceMs = nowMs
+    this.#checkedAtMs = nowMs
+    const isAbandoned = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
     if (oneOff.isDependency ? !isNeeded(view, task) : isAbandoned) {
       removeOneOffTask(view, task)
       return

@@ -2,6 +2,7 @@
 import { mkdir, open, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { readDate } from '../../../shared/base/dates.ts'
 import { messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
@@ -102,7 +103,9 @@ export class LogArchive {
 
   async #tidy(limits: ArchiveLimits, signal: AbortSignal): Promise<void> {
     let last: JobReport = {}
-    const job = this.#components.jobs.start({ kind: 'tidy', folder: this.folder, limits }, signal)
+    const { clock, jobs } = this.#components
+    const dateMs = readDate(clock).earliestMs
+    const job = jobs.start({ kind: 'tidy', folder: this.folder, limits: { ...limits, dateMs } }, signal)
     for await (const report of readJsonLines<JobReport>(job.output)) {
       if (report.problem !== undefined) throw new Error(report.problem)
       last = { ...last, ...report }

@@ -95,6 +95,8 @@ export interface ArchiveLimits {
   readonly yieldBytes?: number
   readonly maxBytes: number
   readonly maxAgeMs: number
+  /** The date at which ages are measured, because only essaimd notices jumps of the clock. Defaults to now. */
+  readonly dateMs?: number
 }
 
 /** The first line of a process's input. A `match` job then gets one list of texts per line. */

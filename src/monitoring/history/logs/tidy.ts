@@ -78,14 +78,14 @@ async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment
 
 async function deleteFiles(
   archive: string,
-  { maxBytes, maxAgeMs, yieldBytes = 0 }: ArchiveLimits,
+  { maxBytes, maxAgeMs, dateMs, yieldBytes = 0 }: ArchiveLimits,
   clock: Clock,
 ): Promise<void> {
   const files = await listFiles(archive)
   const usedBytes = files.reduce((sum, { bytes }) => sum + Math.max(bytes, MIN_FILE_BYTES), 0)
   const limits = {
     maxBytes: Math.min(maxBytes, usedBytes - yieldBytes, usedBytes + (await measureRoom(archive))),
-    oldestMs: clock.wallMs() - maxAgeMs,
+    oldestMs: (dateMs ?? clock.wallMs()) - maxAgeMs,
   }
   const deleted = planDeletions(files, limits)
   for (const { path } of deleted) await rm(path, { force: true, recursive: true })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { PointKind } from '../../../../proto/gen/objects.ts'
-import { listExpired, rankForDeletion, type Retained } from '../../../../src/data/points/retention.ts'
+import { listExpired, listExpiredAt, rankForDeletion, type Retained } from '../../../../src/data/points/retention.ts'
 
 const MINUTE = 60_000
 const DAY = 1_440 * MINUTE
@@ -97,4 +97,14 @@ test('the first point after the last complete release outlasts any retries, and 
     }
   })
   fc.assert(property)
+})
+
+test('a jump of the clock expires no earlier point, and the points after it are still thinned', () => {
+  const before = [point(REMOVED, DAY), point(PERIODIC, DAY + MINUTE), point(PERIODIC, DAY + 2 * MINUTE)]
+  const after = [1, 2].map((minutes) => point(PERIODIC, 400 * DAY + minutes * MINUTE))
+  const date = { earliestMs: DAY + 3 * MINUTE, latestMs: 400 * DAY + 60 * MINUTE, isSetBack: false }
+  assert.deepEqual(
+    listExpiredAt(date, [...before, ...after], () => true),
+    [after[0]],
+  )
 })

@@ -72,7 +72,7 @@ export async function scene(services: readonly Service[], volumes: readonly Volu
     record,
     async save(repository: string, fields: Partial<Backup> = {}) {
       await clock.advance(1_000)
-      const value = Backup.fromPartial({ snapshotId: `s${(count += 1)}`, timeMs: store.clock.wallMs(), ...fields })
+      const value = Backup.fromPartial({ snapshotId: `s${(count += 1)}`, timeMs: clock.wallMs(), ...fields })
       await record(repository, { $case: 'saved', value })
       return value
     },

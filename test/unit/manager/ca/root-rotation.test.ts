@@ -237,14 +237,6 @@ describe('the effect of an update on the root', () => {
       /has to be a self-signed CA certificate/,
     ],
     [
-      'a root that ends within the year',
-      async () => ({
-        signingCaCertificatePem: (await newRoot(NOW_MS - 19.5 * YEAR_MS)).certificatePem,
-        signingCaKeyPem: 'y',
-      }),
-      /CA certificate expires too soon/,
-    ],
-    [
       'neither a key nor an external CA for it',
       async () => ({ signingCaCertificatePem: other.certificatePem }),
       /at least one valid, reachable external CA corresponding to the desired CA certificate/,
@@ -264,6 +256,17 @@ describe('the effect of an update on the root', () => {
     test(`${what} is refused`, async () =>
       assert.rejects(changedRoot(parts, clusterOf(root), spec(await change())), message))
   }
+
+  test('a root that ends within the year is refused', async () => {
+    const later = { ...parts, nowMs: () => NOW_MS + 19.5 * YEAR_MS }
+    const change = spec({ signingCaCertificatePem: (await newRoot()).certificatePem, signingCaKeyPem: 'y' })
+    await assert.rejects(changedRoot(later, clusterOf(root), change), /CA certificate expires too soon/)
+  })
+
+  test('a root that is created in 1970 is valid once the clock is right', async () => {
+    const early = await newRoot(0)
+    assert.equal(await handshake(await leafOf(early), early.certificatePem), 'trusted')
+  })
 
   test('starting a rotation changes the signer, but not the trusted root', async () => {
     const cluster = clusterOf(root)

@@ -166,3 +166,16 @@ test('no number of extra backups removes one that the rule keeps', () => {
   })
   fc.assert(property)
 })
+
+test('a login while the clock was ahead does not block the passkey, and later logins still work only once', async (t) => {
+  const scene = await startScene(t)
+  await scene.addUser('ana', 'viewer')
+  const session = await scene.makeSession('ana')
+  const passkey = Passkey.create({ credential: { name: 'phone' }, handle: '1' })
+  await scene.control.addPasskey({ caller: scene.callerOf(session), passkey }, call)
+  const logIn = (challengeMs: number): Promise<unknown> =>
+    scene.start({ codeHash: '', passkey: { ...scene.all()[0]!.user.passkeys[0]!, challengeMs } })
+  await logIn(session.createdAtMs + 365 * DAY_MS)
+  await logIn(session.createdAtMs)
+  await assert.rejects(logIn(session.createdAtMs), { code: 'passkey-refused' })
+})

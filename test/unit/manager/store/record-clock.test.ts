@@ -37,3 +37,13 @@ test("the store's clock is never earlier than the times in the store", async () 
   await machine.advance(1_000)
   assert.equal(clock.wallMs(), latest + 900)
 })
+
+test("the store's clock lengthens no delay after the machine's clock was a year ahead", async () => {
+  const machine = new ManualClock()
+  const latest = machine.wallMs() + 365 * 24 * HOUR_MS
+  const clock = new RecordClock(machine, () => latest)
+  assert.equal(clock.wallMs(), latest)
+  await machine.advance(1_000)
+  assert.equal(clock.wallMs(), latest + 1_000)
+  assert.equal(clock.dateRange().latestMs, machine.wallMs())
+})

@@ -35,12 +35,13 @@ test('an object has the index of its entry and the times of its creation and las
   const { leader, clock } = open()
   await leader.update((view) => view.create('service', service('s1')))
   const created = leader.view((view) => view.get('service', 's1'))
-  assert.deepEqual(created?.meta, { version: 1, createdAtMs: 1_000_000, updatedAtMs: 1_000_000, specBase: 0 })
+  const unchanged = { createdAtMs: 1_000_000, specBase: 0, createdDateMs: undefined, updatedDateMs: undefined }
+  assert.deepEqual(created?.meta, { ...unchanged, version: 1, updatedAtMs: 1_000_000 })
   await clock.advance(500)
   await leader.update((view) => view.update('service', { ...created, specVersion: 1 }))
   assert.deepEqual(
     leader.view((view) => view.get('service', 's1')?.meta),
-    { version: 2, createdAtMs: 1_000_000, updatedAtMs: 1_000_500, specBase: 0 },
+    { ...unchanged, version: 2, updatedAtMs: 1_000_500 },
   )
 })
 

@@ -167,11 +167,14 @@ test('a flood of one kind of record does not make the history store lose a recor
   assert.equal((await historyStore.query({ kinds: ['change'], limit: 10 })).records.length, 1)
 })
 
-test('history store records expire, but not all at once when the clock jumps', (t) => {
+test('history store records expire, also after the clock has shown 1970', (t) => {
   const database = new HistoryDatabase(join(setUp(t).root, 'file'), 1e6)
-  database.add([RECORD, { ...RECORD, keepMs: 30 * DAY_MS }])
+  database.add([
+    { ...RECORD, keepMs: 20 * DAY_MS },
+    { ...RECORD, keepMs: 30 * DAY_MS },
+  ])
   database.expire(10)
-  database.expire(1_000 * DAY_MS)
+  database.expire(29 * DAY_MS)
   assert.deepEqual(
     database.query({ limit: 10 }).records.map(({ keepMs }) => keepMs),
     [30 * DAY_MS],
