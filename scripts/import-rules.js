@@ -94,7 +94,8 @@ const SIBLINGS = {
     volumes: ['store', 'placement', 'rpc'],
     'task-rules': ['store', 'placement', 'volumes'],
     orchestrator: ['store', 'constraint', 'placement', 'task-rules', 'volumes'],
-    scheduler: ['store', 'constraint', 'placement', 'volumes'],
+    scheduler: ['store', 'constraint', 'placement', 'task-rules', 'volumes'],
+    estimates: ['store', 'placement', 'task-rules'],
     automation: ['store', 'rpc'],
     allocator: ['store'],
     acme: ['store'],
@@ -105,7 +106,7 @@ const SIBLINGS = {
     backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
     // A forecast applies the loops' own decisions to a draft of the store.
     forecast: ['store', 'orchestrator', 'task-rules', 'placement', 'scheduler', 'volumes'],
-    machines: ['store', 'forecast', 'task-rules', 'raft'],
+    machines: ['store', 'forecast', 'placement', 'task-rules', 'raft'],
     membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
     replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
     control: [

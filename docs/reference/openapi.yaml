@@ -3226,6 +3226,8 @@ components:
     CurrentUsage:
       type: object
       properties:
+        LargestNode:
+          $ref: "#/components/schemas/LargestNodeLoss"
         Nodes:
           type: array
           items:
@@ -3884,6 +3886,23 @@ components:
           description: Such as "the key laptop of ana".
       required:
         - Removed
+    LargestNodeLoss:
+      type: object
+      properties:
+        Name:
+          type: string
+        OtherNodes:
+          type: integer
+          description: How many other nodes accept tasks.
+          format: int64
+        MissingMemory:
+          type: number
+          description: The bytes that the tasks without room would need; 0 if all fit.
+      required:
+        - Name
+        - OtherNodes
+        - MissingMemory
+      description: Whether the other nodes have the memory for the tasks of the largest node, by their estimates.
     LayerFinding:
       type: object
       properties:
@@ -4186,6 +4205,9 @@ components:
           $ref: "#/components/schemas/ResourceAmounts"
         Capacity:
           $ref: "#/components/schemas/ResourceAmounts"
+        Headroom:
+          description: The bytes of memory that remain if all its tasks reach their estimates. It can be negative.
+          type: number
         Tasks:
           type: integer
           format: int64
@@ -5513,6 +5535,9 @@ components:
           $ref: "#/components/schemas/ResourceAmounts"
         Limit:
           description: 0 means no limit.
+          $ref: "#/components/schemas/ResourceAmounts"
+        Estimate:
+          description: What the scheduler expects one task to need. Absent until a task was measured.
           $ref: "#/components/schemas/ResourceAmounts"
         Tasks:
           type: integer

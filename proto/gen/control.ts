@@ -43,7 +43,7 @@ import {
   OpenImageWork,
 } from "./builds.ts";
 import { ImageTicket, LogLine, LogOptions } from "./dispatcher.ts";
-import { Forecast, ForecastRequest } from "./forecast.ts";
+import { Capacity, CapacityRequest, Forecast, ForecastRequest } from "./forecast.ts";
 import { GitRequest, GitResult, GitSourceChange } from "./git.ts";
 import {
   MachineOrders,
@@ -6272,6 +6272,15 @@ export const ControlService = {
     responseSerialize: (value: Forecast) => Buffer.from(Forecast.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Forecast.decode(value),
   },
+  getCapacity: {
+    path: "/essaim.v1.Control/GetCapacity",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: CapacityRequest) => Buffer.from(CapacityRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => CapacityRequest.decode(value),
+    responseSerialize: (value: Capacity) => Buffer.from(Capacity.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Capacity.decode(value),
+  },
   startMaintenance: {
     path: "/essaim.v1.Control/StartMaintenance",
     requestStream: false,
@@ -7220,6 +7229,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   updateNode: handleUnaryCall<UpdateNodeRequest, Node>;
   removeNode: handleUnaryCall<RemoveRequest, Empty>;
   forecastNode: handleUnaryCall<ForecastRequest, Forecast>;
+  getCapacity: handleUnaryCall<CapacityRequest, Capacity>;
   startMaintenance: handleUnaryCall<Maintenance, Maintenance>;
   changeMaintenance: handleUnaryCall<MaintenanceChange, Maintenance>;
   /** Makes the next step, and returns what essaimd must tell the nodes. Their answers go into the next call. */
@@ -7437,6 +7447,21 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Forecast) => void,
+  ): ClientUnaryCall;
+  getCapacity(
+    request: CapacityRequest,
+    callback: (error: ServiceError | null, response: Capacity) => void,
+  ): ClientUnaryCall;
+  getCapacity(
+    request: CapacityRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Capacity) => void,
+  ): ClientUnaryCall;
+  getCapacity(
+    request: CapacityRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Capacity) => void,
   ): ClientUnaryCall;
   startMaintenance(
     request: Maintenance,

@@ -44,6 +44,42 @@ export interface VolumeFate {
   readonly reason: string;
 }
 
+export interface CapacityRequest {
+}
+
+/** How much memory and CPU the cluster is expected to need. Empty before feature level 9. */
+export interface Capacity {
+  /** By service id, for one task. */
+  readonly estimates: { [key: string]: Capacity_TaskEstimate };
+  /** By node id, for nodes that are up. Negative if the peaks of a node's tasks exceed its memory. */
+  readonly headroomBytes: { [key: string]: number };
+  /** Absent if no node accepts tasks. */
+  readonly largestNode: Capacity_NodeLoss | undefined;
+}
+
+export interface Capacity_EstimatesEntry {
+  readonly key: string;
+  readonly value: Capacity_TaskEstimate | undefined;
+}
+
+export interface Capacity_HeadroomBytesEntry {
+  readonly key: string;
+  readonly value: number;
+}
+
+export interface Capacity_TaskEstimate {
+  readonly memoryBytes: number;
+  readonly nanoCpus: number;
+}
+
+export interface Capacity_NodeLoss {
+  readonly hostname: string;
+  /** How many other nodes accept tasks. */
+  readonly otherNodes: number;
+  /** The memory that those nodes would lack. */
+  readonly missingBytes: number;
+}
+
 function createBaseForecastRequest(): ForecastRequest {
   return { nodeId: "", fails: false, keepsMajority: false };
 }
@@ -330,6 +366,368 @@ export const VolumeFate = {
     message.sizeBytes = object.sizeBytes ?? 0;
     message.hostname = object.hostname ?? "";
     message.reason = object.reason ?? "";
+    return message;
+  },
+};
+
+function createBaseCapacityRequest(): CapacityRequest {
+  return {};
+}
+
+export const CapacityRequest = {
+  encode(_: CapacityRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): CapacityRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacityRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<CapacityRequest>): CapacityRequest {
+    return CapacityRequest.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<CapacityRequest>): CapacityRequest {
+    const message = createBaseCapacityRequest() as any;
+    return message;
+  },
+};
+
+function createBaseCapacity(): Capacity {
+  return { estimates: {}, headroomBytes: {}, largestNode: undefined };
+}
+
+export const Capacity = {
+  encode(message: Capacity, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    Object.entries(message.estimates).forEach(([key, value]) => {
+      Capacity_EstimatesEntry.encode({ key: key as any, value }, writer.uint32(10).fork()).ldelim();
+    });
+    Object.entries(message.headroomBytes).forEach(([key, value]) => {
+      Capacity_HeadroomBytesEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).ldelim();
+    });
+    if (message.largestNode !== undefined) {
+      Capacity_NodeLoss.encode(message.largestNode, writer.uint32(26).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Capacity {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacity() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          const entry1 = Capacity_EstimatesEntry.decode(reader, reader.uint32());
+          if (entry1.value !== undefined) {
+            message.estimates[entry1.key] = entry1.value;
+          }
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          const entry2 = Capacity_HeadroomBytesEntry.decode(reader, reader.uint32());
+          if (entry2.value !== undefined) {
+            message.headroomBytes[entry2.key] = entry2.value;
+          }
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.largestNode = Capacity_NodeLoss.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Capacity>): Capacity {
+    return Capacity.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Capacity>): Capacity {
+    const message = createBaseCapacity() as any;
+    message.estimates = Object.entries(object.estimates ?? {}).reduce<{ [key: string]: Capacity_TaskEstimate }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = Capacity_TaskEstimate.fromPartial(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.headroomBytes = Object.entries(object.headroomBytes ?? {}).reduce<{ [key: string]: number }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.Number(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.largestNode = (object.largestNode !== undefined && object.largestNode !== null)
+      ? Capacity_NodeLoss.fromPartial(object.largestNode)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCapacity_EstimatesEntry(): Capacity_EstimatesEntry {
+  return { key: "", value: undefined };
+}
+
+export const Capacity_EstimatesEntry = {
+  encode(message: Capacity_EstimatesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      Capacity_TaskEstimate.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Capacity_EstimatesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacity_EstimatesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = Capacity_TaskEstimate.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Capacity_EstimatesEntry>): Capacity_EstimatesEntry {
+    return Capacity_EstimatesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Capacity_EstimatesEntry>): Capacity_EstimatesEntry {
+    const message = createBaseCapacity_EstimatesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? Capacity_TaskEstimate.fromPartial(object.value)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCapacity_HeadroomBytesEntry(): Capacity_HeadroomBytesEntry {
+  return { key: "", value: 0 };
+}
+
+export const Capacity_HeadroomBytesEntry = {
+  encode(message: Capacity_HeadroomBytesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(16).int64(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Capacity_HeadroomBytesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacity_HeadroomBytesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.value = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Capacity_HeadroomBytesEntry>): Capacity_HeadroomBytesEntry {
+    return Capacity_HeadroomBytesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Capacity_HeadroomBytesEntry>): Capacity_HeadroomBytesEntry {
+    const message = createBaseCapacity_HeadroomBytesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseCapacity_TaskEstimate(): Capacity_TaskEstimate {
+  return { memoryBytes: 0, nanoCpus: 0 };
+}
+
+export const Capacity_TaskEstimate = {
+  encode(message: Capacity_TaskEstimate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.memoryBytes !== 0) {
+      writer.uint32(8).int64(message.memoryBytes);
+    }
+    if (message.nanoCpus !== 0) {
+      writer.uint32(16).int64(message.nanoCpus);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Capacity_TaskEstimate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacity_TaskEstimate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.memoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.nanoCpus = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Capacity_TaskEstimate>): Capacity_TaskEstimate {
+    return Capacity_TaskEstimate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Capacity_TaskEstimate>): Capacity_TaskEstimate {
+    const message = createBaseCapacity_TaskEstimate() as any;
+    message.memoryBytes = object.memoryBytes ?? 0;
+    message.nanoCpus = object.nanoCpus ?? 0;
+    return message;
+  },
+};
+
+function createBaseCapacity_NodeLoss(): Capacity_NodeLoss {
+  return { hostname: "", otherNodes: 0, missingBytes: 0 };
+}
+
+export const Capacity_NodeLoss = {
+  encode(message: Capacity_NodeLoss, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.hostname !== "") {
+      writer.uint32(10).string(message.hostname);
+    }
+    if (message.otherNodes !== 0) {
+      writer.uint32(16).uint32(message.otherNodes);
+    }
+    if (message.missingBytes !== 0) {
+      writer.uint32(24).int64(message.missingBytes);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Capacity_NodeLoss {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCapacity_NodeLoss() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.otherNodes = reader.uint32();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.missingBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Capacity_NodeLoss>): Capacity_NodeLoss {
+    return Capacity_NodeLoss.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Capacity_NodeLoss>): Capacity_NodeLoss {
+    const message = createBaseCapacity_NodeLoss() as any;
+    message.hostname = object.hostname ?? "";
+    message.otherNodes = object.otherNodes ?? 0;
+    message.missingBytes = object.missingBytes ?? 0;
     return message;
   },
 };

@@ -891,6 +891,26 @@ export interface Service_Data {
   readonly places: readonly DataPlace[];
 }
 
+/**
+ * What one task of a service is expected to use (docs/design/scheduler.md). It is a separate object, so that a new
+ * estimate does not change the service's version.
+ */
+export interface Estimate {
+  /** The service's id. */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly current:
+    | Estimate_Amounts
+    | undefined;
+  /** Present while `current` includes tasks of an unfinished update. A rollback restores these amounts. */
+  readonly beforeUpdate: Estimate_Amounts | undefined;
+}
+
+export interface Estimate_Amounts {
+  readonly memoryBytes: number;
+  readonly nanoCpus: number;
+}
+
 /** A database or a writable host folder that a slot has used. See docs/design/data-guards.md. */
 export interface DataPlace {
   readonly slot: number;
@@ -1110,7 +1130,11 @@ export interface ReleaseService {
     | boolean
     | undefined;
   /** The volume whose database is upgraded before the service is written. */
-  readonly upgradedVolumeId?: string | undefined;
+  readonly upgradedVolumeId?:
+    | string
+    | undefined;
+  /** No node had the memory for a second task when the release was planned, so the old task stops first. */
+  readonly lacksMemory?: boolean | undefined;
 }
 
 /** How the cluster makes an image from files of a project. See docs/design/builds.md. */
@@ -1477,8 +1501,25 @@ export interface Task {
   readonly needsConfirmation?:
     | boolean
     | undefined;
+  /** The task of the same slot that this one replaces. Absent before feature level 9. */
+  readonly predecessor?:
+    | Task_Predecessor
+    | undefined;
   /** Only for a task of `essaim stack run`. It has no `service_id`, so nothing replaces it or sends it requests. */
   readonly oneOff?: Task_OneOff | undefined;
+}
+
+export interface Task_Predecessor {
+  readonly taskId: string;
+  readonly nodeId: string;
+  /** How many of the slot's tasks in a row were evicted for lack of memory; 0 if the predecessor was not. */
+  readonly evictions: number;
+  /** After an eviction: the most memory that one of these tasks has used. */
+  readonly usedBytes: number;
+  /** The predecessor is healthy, and leaves a node that is short of memory. */
+  readonly isMove: boolean;
+  /** The new task starts before the predecessor stops, so both need memory. */
+  readonly overlaps: boolean;
 }
 
 export interface Task_OneOff {
@@ -2705,6 +2746,7 @@ export interface StoreAction {
     | { readonly $case: "releaseImages"; readonly value: ReleaseImages }
     | { readonly $case: "gitSource"; readonly value: GitSource }
     | { readonly $case: "stackSettings"; readonly value: StackSettings }
+    | { readonly $case: "estimate"; readonly value: Estimate }
     | undefined;
   /**
    * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
@@ -7491,6 +7533,144 @@ export const Service_Data = {
   },
 };
 
+function createBaseEstimate(): Estimate {
+  return { id: "", meta: undefined, current: undefined, beforeUpdate: undefined };
+}
+
+export const Estimate = {
+  encode(message: Estimate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.current !== undefined) {
+      Estimate_Amounts.encode(message.current, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.beforeUpdate !== undefined) {
+      Estimate_Amounts.encode(message.beforeUpdate, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Estimate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEstimate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.current = Estimate_Amounts.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.beforeUpdate = Estimate_Amounts.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Estimate>): Estimate {
+    return Estimate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Estimate>): Estimate {
+    const message = createBaseEstimate() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.current = (object.current !== undefined && object.current !== null)
+      ? Estimate_Amounts.fromPartial(object.current)
+      : undefined;
+    message.beforeUpdate = (object.beforeUpdate !== undefined && object.beforeUpdate !== null)
+      ? Estimate_Amounts.fromPartial(object.beforeUpdate)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseEstimate_Amounts(): Estimate_Amounts {
+  return { memoryBytes: 0, nanoCpus: 0 };
+}
+
+export const Estimate_Amounts = {
+  encode(message: Estimate_Amounts, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.memoryBytes !== 0) {
+      writer.uint32(8).int64(message.memoryBytes);
+    }
+    if (message.nanoCpus !== 0) {
+      writer.uint32(16).int64(message.nanoCpus);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Estimate_Amounts {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEstimate_Amounts() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.memoryBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.nanoCpus = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Estimate_Amounts>): Estimate_Amounts {
+    return Estimate_Amounts.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Estimate_Amounts>): Estimate_Amounts {
+    const message = createBaseEstimate_Amounts() as any;
+    message.memoryBytes = object.memoryBytes ?? 0;
+    message.nanoCpus = object.nanoCpus ?? 0;
+    return message;
+  },
+};
+
 function createBaseDataPlace(): DataPlace {
   return {
     slot: 0,
@@ -8971,6 +9151,7 @@ function createBaseReleaseService(): ReleaseService {
     hasRollbackOrder: false,
     leavesData: undefined,
     upgradedVolumeId: undefined,
+    lacksMemory: undefined,
   };
 }
 
@@ -9014,6 +9195,9 @@ export const ReleaseService = {
     }
     if (message.upgradedVolumeId !== undefined) {
       writer.uint32(650).string(message.upgradedVolumeId);
+    }
+    if (message.lacksMemory !== undefined) {
+      writer.uint32(1360).bool(message.lacksMemory);
     }
     return writer;
   },
@@ -9116,6 +9300,13 @@ export const ReleaseService = {
 
           message.upgradedVolumeId = reader.string();
           continue;
+        case 170:
+          if (tag !== 1360) {
+            break;
+          }
+
+          message.lacksMemory = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9147,6 +9338,7 @@ export const ReleaseService = {
     message.hasRollbackOrder = object.hasRollbackOrder ?? false;
     message.leavesData = object.leavesData ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
+    message.lacksMemory = object.lacksMemory ?? undefined;
     return message;
   },
 };
@@ -11741,6 +11933,7 @@ function createBaseTask(): Task {
     earlierDatabase: undefined,
     containment: undefined,
     needsConfirmation: undefined,
+    predecessor: undefined,
     oneOff: undefined,
   };
 }
@@ -11833,6 +12026,9 @@ export const Task = {
     }
     if (message.needsConfirmation !== undefined) {
       writer.uint32(880).bool(message.needsConfirmation);
+    }
+    if (message.predecessor !== undefined) {
+      Task_Predecessor.encode(message.predecessor, writer.uint32(1362).fork()).ldelim();
     }
     if (message.oneOff !== undefined) {
       Task_OneOff.encode(message.oneOff, writer.uint32(1042).fork()).ldelim();
@@ -12050,6 +12246,13 @@ export const Task = {
 
           message.needsConfirmation = reader.bool();
           continue;
+        case 170:
+          if (tag !== 1362) {
+            break;
+          }
+
+          message.predecessor = Task_Predecessor.decode(reader, reader.uint32());
+          continue;
         case 130:
           if (tag !== 1042) {
             break;
@@ -12117,9 +12320,112 @@ export const Task = {
       ? Containment.fromPartial(object.containment)
       : undefined;
     message.needsConfirmation = object.needsConfirmation ?? undefined;
+    message.predecessor = (object.predecessor !== undefined && object.predecessor !== null)
+      ? Task_Predecessor.fromPartial(object.predecessor)
+      : undefined;
     message.oneOff = (object.oneOff !== undefined && object.oneOff !== null)
       ? Task_OneOff.fromPartial(object.oneOff)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseTask_Predecessor(): Task_Predecessor {
+  return { taskId: "", nodeId: "", evictions: 0, usedBytes: 0, isMove: false, overlaps: false };
+}
+
+export const Task_Predecessor = {
+  encode(message: Task_Predecessor, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(18).string(message.nodeId);
+    }
+    if (message.evictions !== 0) {
+      writer.uint32(24).uint32(message.evictions);
+    }
+    if (message.usedBytes !== 0) {
+      writer.uint32(32).int64(message.usedBytes);
+    }
+    if (message.isMove !== false) {
+      writer.uint32(40).bool(message.isMove);
+    }
+    if (message.overlaps !== false) {
+      writer.uint32(48).bool(message.overlaps);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Task_Predecessor {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTask_Predecessor() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.evictions = reader.uint32();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.usedBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.isMove = reader.bool();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.overlaps = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Task_Predecessor>): Task_Predecessor {
+    return Task_Predecessor.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Task_Predecessor>): Task_Predecessor {
+    const message = createBaseTask_Predecessor() as any;
+    message.taskId = object.taskId ?? "";
+    message.nodeId = object.nodeId ?? "";
+    message.evictions = object.evictions ?? 0;
+    message.usedBytes = object.usedBytes ?? 0;
+    message.isMove = object.isMove ?? false;
+    message.overlaps = object.overlaps ?? false;
     return message;
   },
 };
@@ -21745,6 +22051,9 @@ export const StoreAction = {
       case "stackSettings":
         StackSettings.encode(message.target.value, writer.uint32(1202).fork()).ldelim();
         break;
+      case "estimate":
+        Estimate.encode(message.target.value, writer.uint32(1362).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -21899,6 +22208,13 @@ export const StoreAction = {
 
           message.target = { $case: "stackSettings", value: StackSettings.decode(reader, reader.uint32()) };
           continue;
+        case 170:
+          if (tag !== 1362) {
+            break;
+          }
+
+          message.target = { $case: "estimate", value: Estimate.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -21991,6 +22307,9 @@ export const StoreAction = {
       object.target?.$case === "stackSettings" && object.target?.value !== undefined && object.target?.value !== null
     ) {
       message.target = { $case: "stackSettings", value: StackSettings.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "estimate" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "estimate", value: Estimate.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

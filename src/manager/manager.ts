@@ -45,7 +45,7 @@ import {
   createRoleManager,
   writeRole,
 } from './membership/index.ts'
-import { createOrchestration } from './orchestrator/index.ts'
+import { PressureLoop, createOrchestration } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
 import { releaseHandlers, ReleaseLoop } from './stacks/releases/index.ts'
 import { createReplicationHandlers, leasesService, ReplicationLoop } from './replication/index.ts'
@@ -64,6 +64,7 @@ import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
 import { runHandlers, RunLoop } from './stacks/runs/index.ts'
+import { EstimateLoop } from './estimates/index.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -201,6 +202,7 @@ class ComposedManager implements Manager {
           clock: store.clock,
           random,
           logBroker: this.#logBroker,
+          usage: this.dispatcher.usage,
           replication: this.#replication,
         }),
         ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage, recordRelease }),
@@ -213,7 +215,7 @@ class ComposedManager implements Manager {
         ...createReplicationHandlers({ store, random, loop: this.#replication, recoveredAtMs }),
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
-        ...createMaintenanceHandlers({ store, random, raft: this.raft }),
+        ...createMaintenanceHandlers({ store, random, raft: this.raft, usage: this.dispatcher.usage }),
         ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts, listMissingBuilders }),
       }),
     )
@@ -325,17 +327,20 @@ class ComposedManager implements Manager {
   #leaderLoops(): readonly LeaderLoop[] {
     const { clock, random, logger } = this.#components
     const { store, raft } = this
+    const { usage, programmed } = this.dispatcher
     return [
       this.#history,
       createRoleManager({ store, raft, clock, logger }),
       createRootRotation({ store, clock, random, logger }),
-      ...createOrchestration({ store, clock: store.clock, random, logger, programmed: this.dispatcher.programmed }),
+      ...createOrchestration({ store, clock: store.clock, random, logger, programmed, usage }),
+      new PressureLoop({ store, clock: store.clock, random, logger, usage }),
+      new EstimateLoop({ store, clock, logger, usage }),
       createAllocator({ store, clock: store.clock, logger, random, ipam: this.#ipamQueries }),
-      createScheduler({ store, clock: store.clock, random, logger }),
+      createScheduler({ store, clock: store.clock, random, logger, usage }),
       new VolumeLoop({ store, clock: store.clock, random, logger }),
-      createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
+      createAcmeLoop({ store, clock, logger, programmed }),
       this.#replication,
-      new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
+      new Autoscaler({ store, clock, logger, usage }),
       new RunLoop({ store, clock, logger }),
       new ReleaseLoop({
         store,

@@ -49,6 +49,14 @@ export function isAutomationPaused(view: ReadView): boolean {
   return view.cluster()?.automationPaused === true
 }
 
+/** With the value `never`, the tasks of a service stay on a node that is short of memory. */
+export const TASK_MOVE_LABEL = 'essaim.task.move'
+
+/** Returns true once every manager can store estimates, and the predecessors of tasks. */
+export function usesEstimates(view: ReadView): boolean {
+  return (view.cluster()?.featureLevel ?? 0) >= ESTIMATES_LEVEL
+}
+
 /** Returns true if tasks may be moved or evicted when a node is short of memory. */
 export function mayRelievePressure(view: ReadView): boolean {
   const { featureLevel = 0, maintenance, spec } = view.cluster() ?? {}

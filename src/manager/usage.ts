@@ -12,3 +12,5 @@ export interface ClusterUsage {
   /** Calls the listener with each sample as it arrives. Its task ids are unchecked. Returns a function that unsubscribes. */
   onSample(listener: (nodeId: string, sample: NodeSample) => void): () => void
 }
+
+export type SampleSource = Pick<ClusterUsage, 'samples' | 'onSample'>

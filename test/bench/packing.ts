@@ -1,9 +1,12 @@
 /**
- * Counts the nodes that the scheduler's strategies need for 50 seeded workloads. The result does not depend on the
- * machine.
+ * Measures how well the scheduler packs. The results do not depend on the machine.
  *
- *     npm run bench -- packing [--json] [--workloads N]
+ *     npm run bench -- packing [--json] [--clusters N] [--traces DIRECTORY] [--workloads N]
  *
+ * The first part replays a week without reservations: see kit/packing-week.ts. `--traces` replaces its generated services
+ * by those of HiPro-IT/CPU-and-Memory-resource-usage-from-Google-Cluster-Data on GitHub.
+ *
+ * The second part counts the nodes that the strategies need for 50 seeded workloads with reservations.
  * There are two peers. Best-fit-decreasing knows every task in advance. The linear bound allows splitting tasks: it is
  * the total CPU or memory, divided by that of one node.
  *
@@ -18,11 +21,17 @@ import { parseArgs } from 'node:util'
 import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { SchedulerCore } from '../../src/manager/scheduler/index.ts'
 import { makeNode, makeService, makeTask } from '../unit/manager/scheduler/builders.ts'
+import { replayWeeks } from './kit/packing-week.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
   allowPositionals: true,
-  options: { json: { type: 'boolean' }, workloads: { type: 'string', default: '50' } },
+  options: {
+    json: { type: 'boolean' },
+    workloads: { type: 'string', default: '50' },
+    clusters: { type: 'string', default: '10' },
+    traces: { type: 'string' },
+  },
 })
 
 const GIB = 2 ** 30
@@ -211,6 +220,7 @@ function above(name: string, of: (each: Compared) => number): readonly Row[] {
   ]
 }
 print([
+  ...(await replayWeeks(Number(options.clusters), options.traces)),
   ...above('linear bound', ({ bound }) => bound),
   ...above('pack, all at once', ({ pack }) => pack),
   ...above('pack, service after service', ({ packArriving }) => packArriving),

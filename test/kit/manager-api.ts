@@ -74,7 +74,7 @@ export class ManagerApi implements AsyncDisposable {
       ...cluster.control,
       ...createStatusHandlers(parts),
       ...createMaintenanceHandlers(parts),
-      ...releaseHandlers({ ...parts, usage: { reports: () => new Map() } }),
+      ...releaseHandlers({ ...parts, usage: { reports: () => new Map(), samples: () => new Map() } }),
       ...gitHandlers(parts),
       ...runHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),

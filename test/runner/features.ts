@@ -10,7 +10,7 @@ import { ROOT } from './contract.ts'
 const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
-    'scale job same-as-swarm public-reports manager/control worker executor updates-page',
+    'packing scale job same-as-swarm public-reports manager/control worker executor updates-page',
   stacks: 'stack git compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +

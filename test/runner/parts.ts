@@ -14,7 +14,7 @@ const ROOT_FOLDERS = ['long', 'apps', 'chaos', 'e2e', 'traefik', 'escape', 'inte
 const SHARED_FOLDER = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 /** The parts of the simulator that belong to a feature. */
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
-  services: ['cluster'],
+  services: ['cluster', 'packing'],
   stacks: ['releases'],
   nodes: ['raft', 'cluster', 'roles'],
   volumes: ['volumes', 'replication'],

@@ -9,6 +9,7 @@ import {
 } from '../../shared/api-types/metrics.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { ESTIMATES_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { instantMs } from '../../shared/base/units.ts'
 import { toCurrentUsage, type ClusterView } from '../../monitoring/history/metrics/current.ts'
@@ -131,10 +132,11 @@ export class ClusterMetrics {
     const { signal } = new AbortController()
     if (detail === 'latest') allowStaleReads(signal)
     const ask = (nodeId: string, signal: AbortSignal) => peers.call(nodeId, 'metrics.current', detail, { signal })
-    const [{ nodes }, { services, counts }, answers] = await Promise.all([
+    const [{ nodes }, { services, counts }, answers, capacity] = await Promise.all([
       control.listNodes({ filters: {} }, signal),
       control.listServices({ filters: {} }, signal),
       peers.askEach(ask, { signal, timeoutMs: ASK_TIMEOUT_MS }),
+      detail === 'latest' ? this.#readCapacity(signal) : undefined,
     ])
     const reports = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
     return {
@@ -146,8 +148,16 @@ export class ClusterMetrics {
         runningTasks: counts[id]?.running ?? 0,
         desiredTasks: counts[id]?.desired ?? 0,
       })),
+      capacity,
       warnings: toWarnings(answers),
     }
+  }
+
+  /** A leader of version 0.2 does not have the call. */
+  async #readCapacity(signal: AbortSignal): Promise<ClusterView['capacity']> {
+    const { control } = this.#deps
+    const { featureLevel } = await control.getCluster({ reference: '' }, signal)
+    return featureLevel >= ESTIMATES_LEVEL ? control.getCapacity({}, signal) : undefined
   }
 }
 

@@ -1,6 +1,7 @@
-/** The command `essaim top`: what the cluster uses now, beside what is reserved. */
+/** The command `essaim top`: what the cluster uses now, what it is expected to need, and how much room is left. */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { CurrentUsage, NodeUsage, ServiceUsage, TaskUsage, Usage } from '../../shared/api-types/metrics.ts'
+import { formatNodeLoss } from '../../shared/api-types/metrics.ts'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { renderTable } from '../output/table.ts'
@@ -76,14 +77,27 @@ function formatTraffic({ Requests, Errors = 0, LatencyP95 }: Usage): readonly st
   return [Requests.toFixed(1), `${((100 * Errors) / Requests).toFixed(1)}%`, latency]
 }
 
-const NODE_COLUMNS = ['NODE', 'TASKS', 'CPU', 'RESERVED', 'OF', 'MEMORY', 'RESERVED', 'OF', 'DISK', 'NET IN / OUT (/s)']
+const NODE_COLUMNS = [
+  'NODE',
+  'TASKS',
+  'CPU',
+  'RESERVED',
+  'OF',
+  'MEMORY',
+  'RESERVED',
+  'OF',
+  'HEADROOM',
+  'DISK',
+  'NET IN / OUT (/s)',
+]
 const RESOURCE_COLUMNS = ['CPU', 'RESERVED', 'MEMORY', 'RESERVED', 'LIMIT', 'RESTARTS/H']
 
-const formatNode = ({ Name, Tasks, Used, Reserved, Capacity }: NodeUsage): readonly string[] => [
+const formatNode = ({ Name, Tasks, Used, Reserved, Capacity, Headroom }: NodeUsage): readonly string[] => [
   toTerminalLine(Name),
   Used.Cpu === undefined ? '-' : String(Tasks),
   ...[Used.Cpu, Reserved.Cpu || undefined, Capacity.Cpu].map(formatCpus),
   ...[Used.Memory, Reserved.Memory || undefined, Capacity.Memory].map(formatBytes),
+  Headroom !== undefined && Headroom <= 0 ? 'none' : formatBytes(Headroom),
   Used.DiskSize === undefined ? '-' : `${Math.ceil((100 * (Used.DiskUsed ?? 0)) / Used.DiskSize)}%`,
   formatPair(Used.NetworkIn, Used.NetworkOut),
 ]
@@ -112,12 +126,15 @@ export function formatTop(usage: CurrentUsage, view: { tasks: boolean; sort: key
     String(service.Tasks),
     ...formatResources(service),
     ...formatTraffic(service.Used),
+    service.Estimate ? `${formatCpus(service.Estimate.Cpu)} CPU, ${formatBytes(service.Estimate.Memory)}` : '-',
   ]
   const rows = view.tasks
     ? [['TASK', 'NODE', ...RESOURCE_COLUMNS, 'NET IN / OUT (/s)'], ...usage.Tasks.toSorted(order).map(formatTask)]
     : [
-        ['SERVICE', 'TASKS', ...RESOURCE_COLUMNS, 'REQ/S', 'ERRORS', 'P95'],
+        ['SERVICE', 'TASKS', ...RESOURCE_COLUMNS, 'REQ/S', 'ERRORS', 'P95', 'ESTIMATE PER TASK'],
         ...usage.Services.toSorted(order).map(formatService),
       ]
-  return `${renderTable([NODE_COLUMNS, ...usage.Nodes.toSorted(byName).map(formatNode)], 0)}\n${renderTable(rows, 0)}`
+  const nodes = renderTable([NODE_COLUMNS, ...usage.Nodes.toSorted(byName).map(formatNode)], 0)
+  const loss = usage.LargestNode ? `${toTerminalLine(formatNodeLoss(usage.LargestNode, formatBytes))}\n` : ''
+  return `${nodes}${loss}\n${renderTable(rows, 0)}`
 }

@@ -51,7 +51,7 @@ import { canonical } from '../../shared/syntax/image-reference.ts'
 import { withNeededSharing } from '../volumes/databases.ts'
 import { permitEmptyStart, withEmptyStart } from '../volumes/leaving.ts'
 import { checkMountDrivers } from '../volumes/mount-drivers.ts'
-import { checkVolumeLabels } from '../volumes/status.ts'
+import { checkLabelValues } from '../volumes/status.ts'
 import { volumeWarnings, warnOfLostData, warnOfStranding } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
 
@@ -232,7 +232,7 @@ function acceptSpec(view: ReadView, spec: ValidSpec, serviceId: string): Service
 function checkLabels(view: WriteView, service: Service): readonly string[] {
   const { spec } = service
   const cluster = view.cluster()
-  checkVolumeLabels(service)
+  checkLabelValues(service)
   if (spec === undefined) return []
   const ofVolumes = [
     ...checkMountDrivers(view, service),

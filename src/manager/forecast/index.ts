@@ -8,11 +8,12 @@
  */
 import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import { NodeAvailability, NodeSpec, NodeState, NodeStatus, type Node } from '../../../proto/gen/objects.ts'
-import type { Random } from '../../shared/base/random.ts'
 import type { WriteView } from '../store/index.ts'
+import type { Scenario } from './scenario.ts'
 import { forecastTasks } from './tasks.ts'
 import { forecastVolumes } from './volumes.ts'
 
+export { computeCapacity } from './capacity.ts'
 export { forecastTasks }
 
 /** @param draft is left in a state that must not be stored */
@@ -20,11 +21,11 @@ export function forecastNode(
   draft: WriteView,
   node: Node,
   { fails, keepsMajority }: Omit<ForecastRequest, 'nodeId'>,
-  { nowMs, random }: { readonly nowMs: number; readonly random: Random },
+  context: Pick<Scenario, 'samples' | 'nowMs' | 'random'>,
 ): Forecast {
   draft.update('node', fails ? toDown(node) : toDrained(node))
   const obstacle = fails && !keepsMajority ? 'the managers have no majority without this node' : undefined
-  const scenario = { draft, nodeId: node.id, fails, obstacle, nowMs, random }
+  const scenario = { draft, nodeId: node.id, fails, obstacle, ...context }
   // Tasks follow their data, so the volumes come first.
   const volumes = forecastVolumes(scenario).toSorted(byName)
   return { volumes, tasks: forecastTasks(scenario).toSorted(byName) }

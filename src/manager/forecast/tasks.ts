@@ -10,6 +10,8 @@ import { effectiveMode } from '../service-state.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { bindingOf, standingOf } from '../volumes/index.ts'
 import type { Scenario } from './scenario.ts'
+import type { Assignment } from '../scheduler/core.ts'
+import { formatSize } from '../../shared/base/units.ts'
 
 type Outcome = Partial<Pick<TaskFate, 'hostname' | 'reason' | 'ends'>>
 
@@ -65,13 +67,20 @@ function createPending({ draft, nowMs, random }: Scenario, service: Service, old
 }
 
 /** Returns the scheduler's decision for each pending task, by its id. */
-function schedule({ draft, nowMs }: Scenario): ReadonlyMap<string, Outcome> {
-  const core = loadCore(draft, { monotonicMs: nowMs, wallMs: nowMs }, (loading, task) =>
+function schedule({ draft, samples, nowMs }: Scenario): ReadonlyMap<string, Outcome> {
+  const core = loadCore(draft, samples, { monotonicMs: nowMs, wallMs: nowMs }, (loading, task) =>
     loading.setTask(task, nowMs, task.status?.state === TaskState.PENDING ? bindingOf(draft, task) : undefined),
   )
   const { assignments, refusals } = core.decide(nowMs, Infinity)
   return new Map<string, Outcome>([
-    ...assignments.map(({ taskId, nodeId }) => [taskId, { hostname: hostnameOf(draft, nodeId) }] as const),
+    ...assignments.map((assignment) => [assignment.taskId, toOutcome(draft, assignment)] as const),
     ...refusals.flatMap((refusal) => refusal.taskIds().map((id) => [id, { reason: refusal.reason }] as const)),
   ])
+}
+
+/** The scheduler also assigns a task that does not fit by its estimate. Its node would evict it. */
+function toOutcome(draft: Scenario['draft'], { nodeId, unmetMemory }: Assignment): Outcome {
+  const hostname = hostnameOf(draft, nodeId)
+  if (unmetMemory === undefined) return { hostname }
+  return { reason: `it needs about ${formatSize(unmetMemory)} of memory, and ${hostname} would not have that left` }
 }

@@ -55,6 +55,7 @@ function describeEnd(task: Task): HistoryEvent {
 
 function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {
   if (task.slot === 0) return undefined
+  if (task.predecessor?.isMove === true) return toMoveEvent(task, view, task.predecessor.nodeId, 'short of memory')
   // Tasks in between may have failed before they had a container.
   const [earlier] = [...view.tasks({ serviceId: task.serviceId, slot: task.slot })]
     .filter(({ id, status }) => id !== task.id && status?.container?.containerId)
@@ -62,9 +63,12 @@ function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {
   const node = earlier && earlier.nodeId !== task.nodeId ? view.get('node', earlier.nodeId) : undefined
   const isDown = node?.status?.state === NodeState.DOWN
   if (node === undefined || (!isDown && node.spec?.availability !== NodeAvailability.DRAIN)) return undefined
-  const from = findHostname(view, node.id)
+  return toMoveEvent(task, view, node.id, isDown ? 'down' : 'drained')
+}
+
+function toMoveEvent(task: Task, view: ReadView, sourceId: string, sourceState: string): HistoryEvent {
+  const from = findHostname(view, sourceId)
   const to = findHostname(view, task.nodeId)
-  const reason = `${from} was ${isDown ? 'down' : 'drained'}`
-  const Text = `A task of ${serviceName(task)} moved from ${from} to ${to}, because ${reason}`
+  const Text = `A task of ${serviceName(task)} moved from ${from} to ${to}, because ${from} was ${sourceState}`
   return { Kind: 'move', Level: 'info', Text, Node: from }
 }

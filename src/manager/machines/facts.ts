@@ -12,6 +12,7 @@ import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import type { MaintenanceFacts, NodeHealth } from './plan.ts'
+import type { NodeSamples } from '../placement/index.ts'
 
 export function readFacts(
   view: ReadView,
@@ -132,7 +133,7 @@ function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']
 export function forecastReboot(
   draft: WriteView,
   node: Node,
-  { nowMs, random }: { readonly nowMs: number; readonly random: Random },
+  context: { readonly samples: NodeSamples; readonly nowMs: number; readonly random: Random },
 ): readonly RebootForecast_Interruption[] {
   const groups = groupTasks(draft, node.id)
   const alone = [...groups.keys()].filter(({ id }) => {
@@ -141,7 +142,7 @@ export function forecastReboot(
   })
   const taskIds = [...groups].flatMap(([service, tasks]) => (isRestarted(service) ? tasks.map(({ id }) => id) : []))
   draft.update('node', { ...node, eviction: { taskIds, global: true } })
-  const fates = forecastTasks({ draft, nodeId: node.id, fails: false, obstacle: undefined, nowMs, random })
+  const fates = forecastTasks({ draft, nodeId: node.id, fails: false, obstacle: undefined, ...context })
   const describe = (service: Service): string => {
     const own = fates.filter(({ serviceName }) => serviceName === nameOf(service))
     const moves = own.find(({ hostname }) => hostname !== '')

@@ -14,14 +14,17 @@ import type { RaftNode } from '../raft/contract.ts'
 import type { Store, WriteView } from '../store/index.ts'
 import { forecastReboot, readFacts } from './facts.ts'
 import { planMaintenance } from './plan.ts'
+import { NO_SAMPLES } from '../placement/index.ts'
+import type { SampleSource } from '../usage.ts'
 
 interface MaintenanceComponents {
   readonly store: Store
   readonly random: Random
+  readonly usage?: SampleSource
   readonly raft: Pick<RaftNode, 'status'>
 }
 
-export function createMaintenanceHandlers({ store, random, raft }: MaintenanceComponents) {
+export function createMaintenanceHandlers({ store, random, raft, usage }: MaintenanceComponents) {
   const change = (edit: (cluster: Cluster) => Maintenance): Promise<Maintenance> =>
     store.update((view) => {
       const cluster = view.cluster()
@@ -51,13 +54,14 @@ export function createMaintenanceHandlers({ store, random, raft }: MaintenanceCo
       const voters = raft.status().members.filter(({ voter }) => voter)
       const effect =
         'the managers have no majority: containers on other nodes keep running, but nothing can be changed or replaced'
+      const samples = usage?.samples() ?? NO_SAMPLES
       const interruptions = nodeIds.flatMap((nodeId) => [
         ...(voters.length < 3 && voters.some((voter) => voter.nodeId === nodeId)
           ? [{ nodeId, serviceName: '', effect }]
           : []),
         ...store.draft((draft) => {
           const node = draft.get('node', nodeId)
-          return node ? forecastReboot(draft, node, { nowMs: store.clock.wallMs(), random }) : []
+          return node ? forecastReboot(draft, node, { samples, nowMs: store.clock.wallMs(), random }) : []
         }),
       ])
       return { interruptions }

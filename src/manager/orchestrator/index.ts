@@ -25,9 +25,11 @@ import { createOrphanMarker, createTaskReaper } from './reaper.ts'
 import { createRebalancer } from './rebalance.ts'
 import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
+import type { SampleSource } from '../usage.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
   readonly programmed: DrainTracker
+  readonly usage?: SampleSource
 }
 
 /** Returns all loops. Start them together on a new leader. */
@@ -48,3 +50,4 @@ export function createOrchestration(components: OrchestrationComponents): readon
 
 export { createTaskReaper } from './reaper.ts'
 export { newTask } from './task-factory.ts'
+export { PressureLoop } from './pressure-loop.ts'

@@ -1,6 +1,7 @@
 /**
  * Rebalances services with `rebalance` when a node joins, returns or accepts tasks again. One task at a time moves from
- * the node with the most tasks to the node with the fewest, until the difference is below two.
+ * the node with the most tasks to the node with the fewest, until the difference is below two. Nodes without the
+ * memory for the service's estimate get no task.
  *
  * A move is a replacement in the same slot, created for the target node. When the new task is prepared, slot.ts stops
  * the old one. With start-first it does so when the new task runs. If the target node cannot run the new task, that
@@ -11,7 +12,7 @@ import { TaskState, type Node, type Service, type Task } from '../../../proto/ge
 import { effectiveMode } from '../service-state.ts'
 import { nodeAttribute } from '../constraint/index.ts'
 import { keepsData } from '../volumes/index.ts'
-import { belongsOn, takesTasks } from '../placement/index.ts'
+import { belongsOn, computeBalance, findEstimate, findFootprint, NO_SAMPLES, takesTasks } from '../placement/index.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -19,6 +20,8 @@ import { newTask } from './task-factory.ts'
 import { isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
+import type { SampleSource } from '../usage.ts'
+import { hasRoomToSpare } from './moves.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
 const MOVE_PAUSE_MS = 5_000
@@ -32,8 +35,15 @@ export type Balance =
   | { readonly kind: 'move'; readonly slot: number; readonly nodeId: string }
   | { readonly kind: 'even' }
 
+type RoomCheck = (nodeId: string) => boolean
+
 /** Decides on the next step for a service. Pure. */
-export function decideBalance(service: Service, tasks: readonly Task[], nodes: readonly Node[]): Balance {
+export function decideBalance(
+  service: Service,
+  tasks: readonly Task[],
+  nodes: readonly Node[],
+  hasRoom: RoomCheck = () => true,
+): Balance {
   const wanted = tasks.filter((task) => isWanted(task))
   const refused = wanted.find((task) => task.nodeId !== '' && isStuck(task))
   if (refused !== undefined) return { kind: 'drop', taskId: refused.id }
@@ -43,10 +53,10 @@ export function decideBalance(service: Service, tasks: readonly Task[], nodes: r
     wanted.length === replicas &&
     wanted.every((task) => stateOf(task) === TaskState.RUNNING && task.desiredState === TaskState.RUNNING)
   if (!isAtRest || isUpdating(service) || isPaused(service)) return { kind: 'unsettled' }
-  return planMove(service, wanted, nodes)
+  return planMove(service, wanted, nodes, hasRoom)
 }
 
-function planMove(service: Service, running: readonly Task[], nodes: readonly Node[]): Balance {
+function planMove(service: Service, running: readonly Task[], nodes: readonly Node[], hasRoom: RoomCheck): Balance {
   const placement = service.spec?.task?.placement
   const slots = new Map<string, number[]>()
   for (const node of nodes) if (takesTasks(node) && belongsOn(service.spec?.task, node)) slots.set(node.id, [])
@@ -62,7 +72,7 @@ function planMove(service: Service, running: readonly Task[], nodes: readonly No
   for (const [source, held] of [...byCount].reverse()) {
     for (const [target, others] of byCount) {
       if (held.length - others.length < 2) break
-      if (!mayCross(branchOf.get(source), branchOf.get(target))) continue
+      if (!mayCross(branchOf.get(source), branchOf.get(target)) || !hasRoom(target)) continue
       return { kind: 'move', slot: Math.max(...held), nodeId: target }
     }
   }
@@ -98,7 +108,20 @@ function mayCross(source: BranchCount | undefined, target: BranchCount | undefin
   return source === target || (source?.tasks ?? 0) - (target?.tasks ?? 0) >= 2
 }
 
-export function createRebalancer(components: LoopComponents): LeaderLoop {
+function createRoomCheck(view: ReadView, service: Service, usage: SampleSource | undefined): RoomCheck {
+  if (findEstimate(view, service.id) === undefined) return () => true
+  const footprint = findFootprint(view, { serviceId: service.id, spec: service.spec?.task })
+  const samples = usage?.samples() ?? NO_SAMPLES
+  const results = new Map<string, boolean>()
+  return (nodeId) => {
+    const node = view.get('node', nodeId)
+    if (node && !results.has(nodeId))
+      results.set(nodeId, hasRoomToSpare(computeBalance(view, node, samples), footprint))
+    return results.get(nodeId) === true
+  }
+}
+
+export function createRebalancer(components: LoopComponents & { readonly usage?: SampleSource }): LeaderLoop {
   const { random } = components
   /** Services to rebalance, with the time of the next move. */
   const pending = new Map<string, number>()
@@ -126,7 +149,8 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
       const dueMs = pending.get(serviceId)
       if (dueMs === undefined || !wantsRebalance(service)) return finished(serviceId)
       if (nowMs < dueMs) return { steps: [], wakeAtMs: dueMs }
-      const balance = decideBalance(service, [...view.tasks({ serviceId })], [...view.list('node')])
+      const hasRoom = createRoomCheck(view, service, components.usage)
+      const balance = decideBalance(service, [...view.tasks({ serviceId })], [...view.list('node')], hasRoom)
       switch (balance.kind) {
         case 'unsettled':
           return { steps: [], wakeAtMs: nowMs + RECHECK_MS }

@@ -252,6 +252,8 @@ class ServiceLoop extends RoundLoop {
       put(state.places, key, decision.place)
       this.#setTimer(timerKey(service.id, key), decision.wakeAtMs)
       this.#apply(view, decision.steps.slice(0, SLOT_CHANGES), budget)
+      for (const step of decision.steps)
+        if (step.type === 'create') state.progress?.restarted(key, step.task, context.nowMs)
     }
     return true
   }

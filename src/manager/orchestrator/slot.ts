@@ -38,6 +38,7 @@ import {
   newestFirst,
   stateOf,
 } from '../task-rules/task-life.ts'
+import { countEvictions, findPredecessor } from '../task-rules/predecessor.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -46,6 +47,8 @@ export interface SlotInput {
   readonly startFirst: boolean
   /** A job's task runs to completion. It is never outdated, but belongs to an iteration. */
   readonly job: boolean
+  /** False until every manager can store `Task.predecessor`. */
+  readonly recordsPredecessors?: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
   standingOf(task: Task): VolumeStanding
@@ -109,7 +112,7 @@ export function decideSlot(input: SlotInput): SlotDecision {
   const isCurrent = !input.isDirty(cause)
   const lostNodes = isCurrent && classes.lost.includes(cause) ? countLostNodes(cause, input.nowMs) : 0
   const delayMs = isCurrent && classes.failed.includes(cause) ? restartDelayMs(cause) : lostNodesDelayMs(lostNodes)
-  const create = createReplacement(input, delayMs, lostNodes)
+  const create = createReplacement(input, delayMs, lostNodes, isCurrent ? cause : undefined)
   return { ...UNCHANGED, steps: [...stops, create], incomingId: input.isDirty(cause) ? create.task.id : undefined }
 }
 
@@ -121,19 +124,25 @@ const UNCHANGED: SlotDecision = {
   wakeAtMs: undefined,
 }
 
-/** Returns the step that creates a replacement. Its desired state is READY while it must wait. */
+/**
+ * Returns the step that creates a replacement. Its desired state is READY while it must wait.
+ *
+ * @param cause the task of the current spec whose end has made this necessary
+ */
 export function createReplacement(
   input: SlotInput,
   delayMs: number,
   lostNodes = 0,
+  cause?: Task,
 ): Extract<StoreStep, { type: 'create' }> {
   const { tasks, nowMs, startFirst } = input
   const waits = delayMs > 0 || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
   const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
-  return {
-    type: 'create',
-    task: input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes),
-  }
+  const task = input.make(waits ? TaskState.READY : running, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
+  const replaced = input.recordsPredecessors === true ? findPredecessor(tasks) : undefined
+  if (replaced === undefined) return { type: 'create', task }
+  const predecessor = { ...replaced, overlaps: startFirst, ...(cause && countEvictions(cause)) }
+  return { type: 'create', task: { ...task, predecessor } }
 }
 
 function classify(input: SlotInput): Classes {
@@ -230,7 +239,10 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
 }
 
 /** An exclusive task waits for the old one on its node, even if the service has become start-first since. */
-const startsFirst = (kept: Task, { startFirst }: SlotInput): boolean => startFirst && !kept.exclusive
+function startsFirst({ predecessor, exclusive }: Task, { startFirst }: SlotInput): boolean {
+  if (exclusive) return false
+  return predecessor?.isMove === true ? predecessor.overlaps : startFirst
+}
 
 /** Returns true if the new task needs the data on another node, and it is not decided yet whether the data can move. */
 function awaitsMove(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
@@ -243,7 +255,7 @@ function awaitsMove(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
  * because stopping it would leave the slot without a running task.
  */
 function mayMakeRoom(old: Task, kept: Task, { startFirst, nodeOf, refusal }: SlotInput): boolean {
-  // rebalance.ts created the new task for another node. Stopping the old task frees nothing there.
+  // A move has created the new task for another node. Stopping the old task frees nothing there.
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
   const node = nodeOf(old)
   // The old task has no node either, or the user wants its node to become empty.

@@ -17,6 +17,7 @@ import {
   updateStarted,
   DEFAULT_MONITOR_MS,
 } from '../task-rules/update-status.ts'
+import { followsEviction } from '../task-rules/predecessor.ts'
 
 export type SlotKey = number | string
 
@@ -91,6 +92,11 @@ export class UpdateProgress {
       attempt.runningSinceMs = nowMs
       this.#release(attempt, config, nowMs)
     }
+  }
+
+  /** An excused eviction proves nothing about the new spec, so the update follows the next task of that slot. */
+  restarted(key: SlotKey, task: Task, nowMs: number): void {
+    if (followsEviction(task) && this.#byKey.get(key)?.failed === false) this.made(key, task, nowMs)
   }
 
   #observeOld(key: SlotKey, task: Task, nowMs: number): void {

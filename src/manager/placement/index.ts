@@ -15,6 +15,23 @@ export {
   type NodeRoom,
   type RefusalKind,
 } from './filters.ts'
+export {
+  capEstimate,
+  ESTIMATE_MARGIN,
+  findEstimate,
+  NO_FOOTPRINT,
+  toDeclaredResources,
+  toFootprint,
+  type Footprint,
+} from './footprint.ts'
+export {
+  computeBalance,
+  computeCrowdingLimit,
+  findFootprint,
+  NO_SAMPLES,
+  type MemoryBalance,
+  type NodeSamples,
+} from './headroom.ts'
 export { claim, computeFreeResources, demandOn, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 export { computeGroupKey, GroupKeys, toRequirement, type Requirement } from './requirement.ts'
 export {

@@ -1,13 +1,15 @@
 /** What the tasks of one service version require of a node. All of them share one object. */
-import { PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
+import { MountType, PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
 import { requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import { parseConstraint, type Constraint } from '../constraint/index.ts'
+import { toDeclaredResources, type DeclaredResources } from './footprint.ts'
 
-export interface Requirement {
+export interface Requirement extends DeclaredResources {
   readonly serviceId: string
-  readonly cpu: number
-  readonly memory: number
+  /** False for the network attachment of a plain container. */
+  readonly hasContainer: boolean
+  readonly hasVolumes: boolean
   readonly generic: readonly GenericResource[]
   readonly devices: readonly RequestedDevices[]
   readonly constraints: readonly Constraint[]
@@ -55,10 +57,11 @@ export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint'
   const spec = task.spec
   const placement = spec?.placement
   const { mounts = [], devices = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
-  const { cpu, memory, hostPorts } = toHeld(task)
+  const { hostPorts } = toHeld(task)
   const asked = {
-    cpu,
-    memory,
+    ...toDeclaredResources(spec),
+    hasContainer: spec?.runtime?.$case === 'container',
+    hasVolumes: mounts.some(({ type }) => type === MountType.VOLUME),
     generic: spec?.resources?.reservations?.generic ?? [],
     devices: [...(spec?.resources?.devices ?? []), ...requestsAmong(devices.map(({ pathOnHost }) => pathOnHost))],
     constraints: (placement?.constraints ?? []).map(readConstraint),

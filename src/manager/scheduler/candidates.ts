@@ -14,13 +14,14 @@ import {
   explainRefusals,
   firstRefusal,
   type ClusterFacts,
+  type Footprint,
   type NodeCheck,
   type Requirement,
 } from '../placement/index.ts'
 import type { IndexedHeap } from './heap.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
 import { scanNodes, type ScanQuery } from './scan.ts'
-import type { ServiceFacts, Strategy } from './strategies.ts'
+import { lacksMemory, type ServiceFacts, type Strategy } from './strategies.ts'
 import { ACCEPTED, Verdicts } from './verdicts.ts'
 
 /** If more than this share of the nodes changed, rebuilding is cheaper than applying the changes. */
@@ -41,6 +42,8 @@ const HEALTHY: NodeCheck = {
 
 export interface CandidateOptions {
   readonly requirement: Requirement
+  /** The room that each task looks for. */
+  readonly footprint: Footprint
   readonly strategy: Strategy
   /** Wanted number of tasks; 0 if unknown. */
   readonly replicas: number
@@ -53,6 +56,8 @@ export interface CandidateOptions {
 export interface ServiceSize {
   readonly id: string
   readonly replicas: number
+  /** What is known about one replacement, beyond the facts of its service. Only a scan considers this. */
+  readonly own?: Pick<ServiceFacts, 'footprint' | 'maxTasks'>
 }
 
 interface Verdict {
@@ -81,8 +86,15 @@ export class Candidates {
     this.#table = table
     this.#options = options
     this.#checks = [...checksFor(options.requirement, options.cluster), HEALTHY]
-    const { cpu, memory } = options.requirement
-    this.#facts = { cpu, memory, replicas: options.replicas, nodesInUse: Number.MAX_SAFE_INTEGER }
+    const { cpu, memory, hasVolumes } = options.requirement
+    this.#facts = {
+      footprint: options.footprint,
+      hasReservation: cpu > 0 || memory > 0,
+      hasVolumes,
+      replicas: options.replicas,
+      nodesInUse: Number.MAX_SAFE_INTEGER,
+      maxTasks: Infinity,
+    }
   }
 
   get size(): number {
@@ -104,6 +116,15 @@ export class Candidates {
   scan(service: ServiceSize): NodeEntry | undefined {
     this.#scannedAt = this.#table.sequence
     return this.#scanFor(service, (entry, tasks) => this.#refusedBy(entry, tasks) === ACCEPTED)
+  }
+
+  /** Like `scan`, but only among the nodes that have the memory for the task now. */
+  scanForRoom(service: ServiceSize): NodeEntry | undefined {
+    const { footprint } = this.#factsOf(service)
+    return this.#scanFor(
+      service,
+      (entry, tasks) => !lacksMemory(entry, footprint) && this.#refusedBy(entry, tasks) === ACCEPTED,
+    )
   }
 
   /** Returns the best node with a condition, for a task that no healthy node can take. */
@@ -136,10 +157,10 @@ export class Candidates {
     this.#sequence = this.#table.sequence
   }
 
-  /** Applies a change of one node that the caller made. */
-  refresh(row: number): void {
-    this.#refresh(row)
-    this.#sequence = this.#table.sequence
+  /** Applies the few changes that the caller has made since `catchUp`. */
+  refresh(): void {
+    for (; this.#sequence < this.#table.sequence; this.#sequence += 1)
+      this.#refresh(this.#table.changedAt(this.#sequence))
   }
 
   /** Returns the node for the next task; undefined when every node is refused. */
@@ -174,7 +195,8 @@ export class Candidates {
   }
 
   #factsOf(service: ServiceSize): ServiceFacts {
-    return { ...this.#facts, replicas: service.replicas, nodesInUse: this.#table.nodesInUse(service.id) }
+    const nodesInUse = this.#table.nodesInUse(service.id)
+    return { ...this.#facts, replicas: service.replicas, nodesInUse, ...service.own }
   }
 
   /**
@@ -216,7 +238,7 @@ export class Candidates {
   /** Returns why a node that was already chosen is refused; undefined if it can run the task. */
   explainNode(entry: NodeEntry): string | undefined {
     const tasks = this.#tasksOn(entry)
-    const refusedBy = firstRefusal(this.#checks, entry, tasks, true)
+    const refusedBy = this.#refusedBy(entry, tasks, true)
     if (refusedBy === -1) return undefined
     return explainRefusals(
       this.#checks,
@@ -327,8 +349,11 @@ export class Candidates {
     return this.#table.tasksOf(this.#options.requirement.serviceId, entry.row)
   }
 
-  #refusedBy(entry: NodeEntry, tasks: number): number {
-    return firstRefusal(this.#checks, entry, tasks, false)
+  #refusedBy(entry: NodeEntry, tasks: number, isBound = false): number {
+    // A task that is being replaced still runs, and so counts against the limit of replicas per node.
+    const { serviceId, maxReplicasPerNode } = this.#options.requirement
+    const replaced = maxReplicasPerNode > 0 ? this.#table.replacedTasksOf(serviceId, entry.row) : 0
+    return firstRefusal(this.#checks, entry, tasks + replaced, isBound)
   }
 
   #leafOf(entry: NodeEntry): Branch {

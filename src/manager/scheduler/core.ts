@@ -6,16 +6,23 @@
  */
 import {
   TaskState,
+  type Estimate_Amounts,
   type GenericResource,
   type Network,
   type Node,
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import type { NodeSample } from '../../../proto/gen/usage.ts'
+import { formatSize } from '../../shared/base/units.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import { effectiveMode } from '../service-state.ts'
 import { UNBOUND, type Binding } from '../volumes/index.ts'
-import { Candidates } from './candidates.ts'
+import { followsEviction } from '../task-rules/predecessor.ts'
+import { EvictionBackoffs } from './backoffs.ts'
+import type { Candidates, ServiceSize } from './candidates.ts'
+import { TaskLedger } from './ledger.ts'
+import { CandidateLists } from './lists.ts'
 import { FailureLog } from './failures.ts'
 import {
   claim,
@@ -23,14 +30,14 @@ import {
   demandOn,
   GroupKeys,
   toNetworkFacts,
-  toRequirement,
   type ClusterFacts,
+  type Footprint,
   type NetworkFacts,
   type Requirement,
 } from '../placement/index.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { TaskGroup, TaskPlacement } from './placement.ts'
-import { strategyNamed } from './strategies.ts'
+import { lacksMemory, strategyNamed } from './strategies.ts'
 import { isSameBinding, targetOf, type BoundTask } from './volumes.ts'
 
 export interface Assignment {
@@ -39,6 +46,8 @@ export interface Assignment {
   readonly generic: readonly GenericResource[]
   /** The orchestrator had already chosen the node (global services, attachments). */
   readonly preassigned: boolean
+  /** The bytes that the task is expected to use, if the node has less available. It is then likely to be evicted. */
+  readonly unmetMemory?: number
 }
 
 export interface Refusal {
@@ -63,13 +72,6 @@ export interface Decisions {
 }
 
 /**
- * Limit of nodes in all candidate lists together, at about 40 bytes each. Large clusters still keep LISTS_KEPT lists.
- * The least recently used list is removed first. Without a list, each task needs a pass over the nodes.
- */
-const CANDIDATES_LIMIT = 200_000
-const LISTS_KEPT = 16
-
-/**
  * Services with at most this many tasks, including waiting ones, share a candidate list with all services that have the
  * same requirements. A separate list would need a pass over the nodes for only a few tasks. Larger services have their
  * own list, because a shared list checks all nodes of the service for each task.
@@ -82,13 +84,13 @@ export class SchedulerCore {
   readonly #groups = new Map<string, TaskGroup>()
   /** Tasks whose node was chosen before, by task id. */
   readonly #boundTasks = new Map<string, BoundTask>()
-  /** All other tasks by id. A single map, because it can hold a million tasks and each state change needs a look-up. */
-  readonly #tasks = new Map<string, TaskPlacement>()
+  readonly #ledger = new TaskLedger(this.#table)
+  /** All other tasks by id. */
+  readonly #tasks = this.#ledger.tasks
+  readonly #backoffs = new EvictionBackoffs()
   /** Number of waiting tasks in all groups. */
   #waiting = 0
-  readonly #requirements = new Map<string, Requirement>()
-  readonly #candidates = new Map<string, Candidates>()
-  #candidateCount = 0
+  readonly #lists = new CandidateLists(this.#table)
   readonly #replicas = new Map<string, number>()
   readonly #keys = new GroupKeys()
   readonly #networks = new Map<string, NetworkFacts>()
@@ -126,7 +128,16 @@ export class SchedulerCore {
     this.#forgetCandidates((key) => key.startsWith(`${service.id}:`))
   }
 
+  setEstimate(serviceId: string, estimate: Estimate_Amounts | undefined): void {
+    if (this.#ledger.setEstimate(serviceId, estimate)) this.#forgetCandidates((key) => key.startsWith(`${serviceId}:`))
+  }
+
+  setSample(nodeId: string, sample: NodeSample): void {
+    this.#ledger.setSample(nodeId, sample)
+  }
+
   removeService(serviceId: string): void {
+    this.#ledger.setEstimate(serviceId, undefined)
     this.#replicas.delete(serviceId)
     this.#keys.forget(serviceId)
     this.#forgetCandidates((key) => key.startsWith(`${serviceId}:`))
@@ -137,7 +148,7 @@ export class SchedulerCore {
     if (subnets.join() === this.#cluster.subnetsOf(network.id).join() && plugin === this.#cluster.pluginOf(network.id))
       return
     this.#networks.set(network.id, { subnets, plugin })
-    this.#forgetCandidates((key) => this.#requirements.get(key)?.networkIds.includes(network.id) ?? true)
+    this.#forgetCandidates((key) => this.#lists.mayUseNetwork(key, network.id))
   }
 
   removeNetwork(networkId: string): void {
@@ -150,17 +161,20 @@ export class SchedulerCore {
     const wanted = task.desiredState <= TaskState.COMPLETE
     if (state > TaskState.RUNNING) this.#end(task, nowMs)
     else if (state >= TaskState.ASSIGNED) this.#reserve(task, wanted)
-    else if (state === TaskState.PENDING && wanted) this.#enqueue(task, binding)
-    else if (!this.#isTentative(task.id)) this.removeTask(task.id)
+    else if (state === TaskState.PENDING && wanted) {
+      this.#enqueue(task, binding)
+      this.#backoffs.start(task, nowMs)
+    } else if (!this.#isTentative(task.id)) this.removeTask(task.id)
   }
 
   removeTask(taskId: string): void {
+    this.#backoffs.forget(taskId)
     this.#boundTasks.delete(taskId)
     const known = this.#tasks.get(taskId)
     if (known === undefined) return
     this.#tasks.delete(taskId)
     if (known.entry === undefined) this.#leaveGroup(known)
-    else this.#table.release(known)
+    else this.#ledger.release(known)
   }
 
   /** Reverts a decision that was not written. `task` is the current object in the store. */
@@ -181,12 +195,19 @@ export class SchedulerCore {
     return this.#waiting + this.#boundTasks.size
   }
 
-  /**
-   * Decides on at most `limit` assignments. The largest reservations come first, so that small tasks fill the remaining
-   * space.
-   */
+  /** When the next evicted task stops waiting for room; Infinity if none waits. */
+  get nextRetryAtMs(): number {
+    return this.#backoffs.nextEndMs
+  }
+
+  /** Decides on at most `limit` assignments. The largest tasks come first, so that small tasks fill the remaining space. */
   decide(nowMs: number, limit: number): Decisions {
     this.#nowMs = nowMs
+    this.#ledger.catchUp()
+    for (const taskId of this.#backoffs.expire(nowMs)) {
+      const waiting = this.#boundTasks.get(taskId) ?? this.#groups.get(taskId)
+      if (waiting !== undefined) waiting.stuckAt = -1
+    }
     const assignments: Assignment[] = []
     const refusals: Refusal[] = []
     this.#decideBound(assignments, refusals, limit)
@@ -212,7 +233,7 @@ export class SchedulerCore {
       if (waiting.stuckAt === (entry?.changedAt ?? 0)) continue
       waiting.stuckAt = entry?.changedAt ?? 0
       const key = computeGroupKey(task)
-      const requirement = this.#requirementFor(key, task)
+      const requirement = this.#lists.requirementFor(key, task)
       const reason = binding.waitsFor ?? this.#refusalOfBound(waiting, entry, key, requirement)
       if (entry === undefined || reason !== undefined) {
         refusals.push({
@@ -224,8 +245,14 @@ export class SchedulerCore {
         })
         continue
       }
+      const placement = new TaskPlacement(task, requirement)
+      this.#ledger.beginReplacement(placement)
+      if (this.#mustWait(placement, entry)) {
+        refusals.push(refuseForMemory(task.id, this.#ledger.findOwnDemand(placement), binding.nodeId))
+        this.#ledger.cancelReplacement(placement)
+        continue
+      }
       this.#boundTasks.delete(task.id)
-      const placement = new TaskPlacement(task.id, requirement)
       this.#tasks.set(task.id, placement)
       assignments.push(this.#assign(placement, entry, task.nodeId !== ''))
     }
@@ -247,38 +274,61 @@ export class SchedulerCore {
     const { requirement } = group
     const service = { id: requirement.serviceId, replicas: this.#replicas.get(requirement.serviceId) ?? 0 }
     const shares = this.#sharesCandidates(group)
-    const candidates = shares
-      ? this.#candidatesFor(requirement.shape, { ...requirement, serviceId: '' })
-      : this.#candidatesFor(group.key, requirement)
-    if (group.size === 1 && candidates.prefersScan) {
-      const entry = candidates.scan(service)
-      const placement = group.first()
-      if (entry !== undefined && placement !== undefined) {
-        assignments.push(this.#assign(placement, entry, false))
-        return
-      }
-    }
-    const before = candidates.size
-    candidates.catchUp()
-    this.#candidateCount += candidates.size - before
-    for (let next = group.first(); next !== undefined; next = group.first()) {
-      if (assignments.length >= limit) return
-      const healthy = shares ? candidates.bestFor(service) : candidates.best()
-      const entry = healthy ?? candidates.lastResort(service)
+    const candidates = shares ? this.#sharedCandidatesFor(requirement) : this.#candidatesFor(group.key, requirement)
+    let isListed = false
+    for (let next = group.first(); next !== undefined && assignments.length < limit; next = group.first()) {
+      this.#ledger.beginReplacement(next)
+      this.#table.reviewCrowding()
+      let entry = !isListed && group.size === 1 && candidates.prefersScan ? candidates.scan(service) : undefined
       if (entry === undefined) {
+        if (isListed) candidates.refresh()
+        else this.#lists.catchUp(candidates)
+        isListed = true
+        entry = (shares ? candidates.bestFor(service) : candidates.best()) ?? candidates.lastResort(service)
+      }
+      const chosen = entry && this.#reconsider(next, entry, candidates, service)
+      if (chosen === undefined) {
         const reason = shares ? candidates.explainFor(service) : candidates.explain()
+        refusals.push(
+          entry ? refuseForMemory(next.taskId, this.#ledger.findOwnDemand(next), '') : refuse(group, reason),
+        )
+        this.#ledger.cancelReplacement(next)
         group.stuckAt = this.#table.sequence
-        refusals.push({ group: group.key, taskIds: () => group.taskIds(), reason, cause: { code: 'no-suitable-node' } })
         return
       }
-      assignments.push(this.#assign(next, entry, false))
-      candidates.refresh(entry.row)
+      assignments.push(this.#assign(next, chosen, false))
     }
   }
 
+  /**
+   * Checks the best node of a list against what is known about the task's predecessor, and scans for a better one if it
+   * falls short. Returns undefined if the task was evicted and must wait for room.
+   */
+  #reconsider(
+    task: TaskPlacement,
+    best: NodeEntry,
+    candidates: Candidates,
+    service: ServiceSize,
+  ): NodeEntry | undefined {
+    if (task.predecessor === undefined) return best
+    const home = this.#table.entry(task.predecessor.nodeId)
+    const maxTasks = home?.ready === true ? this.#table.tasksOf(service.id, home.row) : Infinity
+    const footprint = this.#ledger.findOwnDemand(task)
+    if (this.#table.tasksOf(service.id, best.row) <= maxTasks && !lacksMemory(best, footprint)) return best
+    const replacement = { ...service, own: { footprint, maxTasks } }
+    if (!followsEviction(task)) return candidates.scan(replacement) ?? best
+    const roomy = candidates.scanForRoom(replacement)
+    return roomy ?? (this.#mustWait(task, best) ? undefined : best)
+  }
+
+  #mustWait(task: TaskPlacement, entry: NodeEntry): boolean {
+    return this.#backoffs.isWaiting(task.taskId) && lacksMemory(entry, this.#ledger.findOwnDemand(task))
+  }
+
   #sharesCandidates({ key, requirement, size }: TaskGroup): boolean {
-    const nodes = this.#table.nodesInUse(requirement.serviceId) + size
-    return nodes <= this.#sharingLimit && requirement.spreadOver.length === 0 && !this.#failures.has(key)
+    const { serviceId, spreadOver, maxReplicasPerNode } = requirement
+    if (spreadOver.length > 0 || maxReplicasPerNode > 0 || this.#failures.has(key)) return false
+    return this.#table.nodesInUse(serviceId) + size <= this.#sharingLimit
   }
 
   #assign(placement: TaskPlacement, entry: NodeEntry, preassigned: boolean): Assignment {
@@ -288,8 +338,11 @@ export class SchedulerCore {
     placement.tentative = true
     const demand = demandOn(entry.freeGeneric, requirement)
     if (demand.length > 0) placement.generic = claim(entry.freeGeneric, demand)
-    this.#table.reserve(placement)
-    return { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
+    this.#ledger.reserve(placement)
+    this.#backoffs.forget(taskId)
+    const assignment = { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
+    const { currentMemory } = placement.footprint
+    return currentMemory > 0 && entry.availableMemory < 0 ? { ...assignment, unmetMemory: currentMemory } : assignment
   }
 
   #enqueue(task: Task, binding: Binding): void {
@@ -304,14 +357,16 @@ export class SchedulerCore {
     }
     this.#boundTasks.delete(task.id)
     const key = this.#keys.of(task)
-    let group = this.#groups.get(key)
+    // An evicted task waits alone, so that it does not hold up the other tasks of its service.
+    const groupId = followsEviction(task) ? task.id : key
+    let group = this.#groups.get(groupId)
     if (group === undefined) {
-      group = new TaskGroup(key, this.#requirementFor(key, task))
-      this.#groups.set(key, group)
+      group = new TaskGroup(groupId, key, this.#lists.requirementFor(key, task))
+      this.#groups.set(groupId, group)
     }
     if (known?.group === group) return
     if (known !== undefined) this.#leaveGroup(known)
-    const placement = new TaskPlacement(task.id, group.requirement)
+    const placement = new TaskPlacement(task, group.requirement)
     this.#tasks.set(task.id, placement)
     group.stuckAt = -1
     group.add(placement)
@@ -328,7 +383,7 @@ export class SchedulerCore {
     if (group === undefined) return
     group.remove(placement)
     this.#waiting -= 1
-    if (group.size === 0) this.#groups.delete(group.key)
+    if (group.size === 0) this.#groups.delete(group.id)
   }
 
   #reserve(task: Task, active: boolean): void {
@@ -344,12 +399,16 @@ export class SchedulerCore {
     }
     this.removeTask(task.id)
     if (entry === undefined) return
-    const placement = new TaskPlacement(task.id, held?.requirement ?? this.#requirementFor(computeGroupKey(task), task))
+    const placement = new TaskPlacement(
+      task,
+      held?.requirement ?? this.#lists.requirementFor(computeGroupKey(task), task),
+    )
     placement.entry = entry
     placement.generic = generic
     placement.active = active
+    placement.measuredBytes = held?.measuredBytes
     this.#tasks.set(task.id, placement)
-    this.#table.reserve(placement)
+    this.#ledger.reserve(placement)
   }
 
   #end(task: Task, nowMs: number): void {
@@ -361,68 +420,45 @@ export class SchedulerCore {
     this.removeTask(task.id)
   }
 
-  #sizeOf({ cpu, memory }: Requirement): number {
+  #sizeOf(requirement: Requirement): number {
     const { totalCpu, totalMemory } = this.#table
-    return (totalCpu > 0 ? cpu / totalCpu : 0) + (totalMemory > 0 ? memory / totalMemory : 0)
+    const { cpu, peakMemory } = this.#ledger.findDemand(requirement)
+    return (totalCpu > 0 ? cpu / totalCpu : 0) + (totalMemory > 0 ? peakMemory / totalMemory : 0)
   }
 
-  #requirementFor(key: string, task: Task): Requirement {
-    const known = this.#requirements.get(key)
-    if (known !== undefined) return known
-    const requirement = toRequirement(task)
-    this.#requirements.set(key, requirement)
-    if (this.#requirements.size > REQUIREMENTS_LIMIT) {
-      for (const oldest of this.#requirements.keys()) {
-        this.#requirements.delete(oldest)
-        break
-      }
-    }
-    return requirement
-  }
-
-  #candidatesFor(key: string, requirement: Requirement): Candidates {
-    const known = this.#candidates.get(key)
-    if (known !== undefined) {
-      this.#candidates.delete(key)
-      this.#candidates.set(key, known)
-      return known
-    }
-    const candidates = new Candidates(this.#table, {
+  #candidatesFor(key: string, requirement: Requirement, footprint = this.#ledger.findDemand(requirement)): Candidates {
+    return this.#lists.open(key, () => ({
       requirement,
+      footprint,
       strategy: strategyNamed(requirement.strategy === '' ? this.#clusterStrategy : requirement.strategy),
       replicas: this.#replicas.get(requirement.serviceId) ?? 0,
       cluster: this.#cluster,
       failures: () => this.#failures.of(key, this.#nowMs),
-    })
-    this.#makeRoom()
-    this.#candidates.set(key, candidates)
-    return candidates
+    }))
   }
 
-  #makeRoom(): void {
-    const limit = Math.max(CANDIDATES_LIMIT, LISTS_KEPT * this.#table.size)
-    for (const [key, candidates] of this.#candidates) {
-      if (this.#candidateCount < limit && this.#candidates.size < REQUIREMENTS_LIMIT) return
-      this.#candidates.delete(key)
-      this.#candidateCount -= candidates.size
-    }
+  #sharedCandidatesFor(requirement: Requirement): Candidates {
+    const footprint = this.#ledger.findDemand(requirement)
+    const { currentMemory, cpu } = footprint
+    const key = currentMemory === 0 ? requirement.shape : `${requirement.shape} ${currentMemory} ${cpu}`
+    return this.#candidatesFor(key, { ...requirement, serviceId: '' }, footprint)
   }
 
   #forgetCandidates(concerned: (key: string) => boolean): void {
-    for (const [key, candidates] of this.#candidates) {
-      if (!concerned(key)) continue
-      this.#candidates.delete(key)
-      this.#candidateCount -= candidates.size
-    }
+    this.#lists.forget(concerned)
     for (const group of this.#groups.values()) if (concerned(group.key)) group.stuckAt = -1
     for (const waiting of this.#boundTasks.values()) if (concerned(computeGroupKey(waiting.task))) waiting.stuckAt = -1
   }
 }
 
-/**
- * Limit of service versions whose requirements and candidates are kept. For others they are computed again from a task.
- */
-const REQUIREMENTS_LIMIT = 10_000
+function refuse(group: TaskGroup, reason: string): Refusal {
+  return { group: group.id, taskIds: () => group.taskIds(), reason, cause: { code: 'no-suitable-node' } }
+}
+
+function refuseForMemory(taskId: string, { currentMemory }: Footprint, boundTo: string): Refusal {
+  const reason = `evicted for lack of memory: waiting for ${formatSize(currentMemory)} on a suitable node, and retrying meanwhile`
+  return { group: taskId, taskIds: () => [taskId], reason, cause: { code: 'awaits-memory' }, boundTo }
+}
 
 function replicasOf(service: Service): number {
   const mode = effectiveMode(service)

@@ -1,5 +1,6 @@
 /** Builds the scheduler's state from the store. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { findEstimate, type NodeSamples } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { SchedulerCore } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
@@ -7,6 +8,7 @@ import { FAILURE_WINDOW_MS } from './failures.ts'
 /** @param addTask passes a task to the core. The caller decides when tasks with volumes get their binding */
 export function loadCore(
   view: ReadView,
+  samples: NodeSamples,
   now: { readonly monotonicMs: number; readonly wallMs: number },
   addTask: (core: SchedulerCore, task: Task) => void,
 ): SchedulerCore {
@@ -15,7 +17,11 @@ export function loadCore(
   core.setStrategy(view.cluster()?.spec?.schedulerStrategy ?? '')
   for (const network of view.list('network')) core.setNetwork(network)
   for (const node of view.list('node')) core.setNode(node)
-  for (const service of view.list('service')) core.setService(service)
+  for (const service of view.list('service')) {
+    core.setService(service)
+    core.setEstimate(service.id, findEstimate(view, service.id))
+  }
+  for (const [nodeId, sample] of samples) core.setSample(nodeId, sample)
   for (const task of view.list('task')) {
     addTask(core, task)
     const failure = recentFailure(task, now.wallMs)

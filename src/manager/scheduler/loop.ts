@@ -6,7 +6,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { toStoredCause } from '../causes.ts'
-import { takesTasks } from '../placement/index.ts'
+import { findEstimate, NO_SAMPLES, takesTasks } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { WriteView } from '../store/contract.ts'
 import {
@@ -18,6 +18,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
+import type { SampleSource } from '../usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { loadCore } from './load.ts'
@@ -28,6 +29,8 @@ export interface SchedulerComponents {
   readonly logger: Logger
   /** For the ids of new volumes. */
   readonly random?: Random
+  /** Without it, nodes count with the estimates of their tasks. */
+  readonly usage?: SampleSource
 }
 
 /** Limit of assignments per round. They take some tens of milliseconds, and then other work gets its turn. */
@@ -45,6 +48,7 @@ class SchedulerLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
   readonly #random: Random | undefined
+  readonly #usage: SampleSource | undefined
   #core = new SchedulerCore()
   /** Pending tasks with volumes. Their bindings are computed at the start of a round. */
   readonly #withVolumes = new Set<string>()
@@ -54,23 +58,29 @@ class SchedulerLoop extends RoundLoop {
   /** When the last reason of each group was written. */
   readonly #explainedAtMs = new Map<string, number>()
 
-  constructor({ store, clock, logger, random }: SchedulerComponents) {
+  constructor({ store, clock, logger, random, usage }: SchedulerComponents) {
     super({ clock, logger }, { name: 'scheduler', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
     this.#random = random
+    this.#usage = usage
   }
 
   protected follow(): readonly Cleanup[] {
     this.#store.view((view) => this.#load(view))
     const unsubscribe = this.#store.onCommit((commit) => this.#take(commit))
-    return [unsubscribe, () => this.#refusals.clear(), () => this.#explainedAtMs.clear()]
+    const stopSamples = this.#usage?.onSample((nodeId, sample) => {
+      this.#core.setSample(nodeId, sample)
+      if (this.#core.nextRetryAtMs < Infinity) this.wakeWithin(RETRY_DELAY_MS)
+    })
+    return [unsubscribe, () => stopSamples?.(), () => this.#refusals.clear(), () => this.#explainedAtMs.clear()]
   }
 
   #load(view: ReadView): void {
     const now = { monotonicMs: this.#clock.monotonicMs(), wallMs: this.#clock.wallMs() }
     this.#withVolumes.clear()
-    this.#core = loadCore(view, now, (core, task) => this.#setTask(task, now.monotonicMs, core))
+    const samples = this.#usage?.samples() ?? NO_SAMPLES
+    this.#core = loadCore(view, samples, now, (core, task) => this.#setTask(task, now.monotonicMs, core))
   }
 
   #setTask(task: Task, nowMs: number, core = this.#core): void {
@@ -104,6 +114,10 @@ class SchedulerLoop extends RoundLoop {
   #takeChange(change: Change, nowMs: number): void {
     const removed = change.type === 'remove'
     if (change.kind !== 'task' || removed) this.#bindingsChanged = true
+    if (!removed && (change.kind === 'service' || change.kind === 'estimate')) {
+      const { id } = change.object
+      this.#store.view((view) => this.#core.setEstimate(id, findEstimate(view, id)))
+    }
     if (isKind(change, 'task')) {
       if (removed) this.#core.removeTask(change.object.id)
       else this.#setTask(change.object, nowMs)
@@ -125,6 +139,8 @@ class SchedulerLoop extends RoundLoop {
     if (this.#core.pendingCount === 0) return
     const { assignments, refusals, more } = this.#decide()
     if (more) this.wake()
+    const { nextRetryAtMs } = this.#core
+    if (nextRetryAtMs < Infinity) this.wakeWithin(nextRetryAtMs - this.#clock.monotonicMs())
     for (const refusal of refusals) this.#refusals.set(refusal.group, refusal)
     const writes: Promise<void>[] = []
     for (let at = 0; at < assignments.length; at += MAX_TRANSACTION_CHANGES)

@@ -5,11 +5,14 @@
  * node. The candidate lists read from it which nodes to check again.
  */
 import type { GenericResource, Node } from '../../../proto/gen/objects.ts'
+import type { NodeSample } from '../../../proto/gen/usage.ts'
 import {
+  computeCrowdingLimit,
   computeFreeResources,
   NO_FREE_RESOURCES,
   memoryForTasks,
   takesTasks,
+  type Footprint,
   type FreeResources,
   type NodeRoom,
   type Requirement,
@@ -23,9 +26,18 @@ export class NodeEntry implements NodeLoad, NodeRoom {
   ready = false
   totalCpu = 0
   totalMemory = 0
+  /** What no task has reserved. */
   freeCpu = 0
   freeMemory = 0
+  /** The sums of the footprints of its tasks. */
+  tasksCpu = 0
+  tasksPeakMemory = 0
+  tasksCurrentMemory = 0
+  /** Used by plain containers and by the host's programs. */
+  otherMemory = 0
   activeTasks = 0
+  isCrowded = false
+  isDiskFilling = false
   /** Generic resources held by tasks, by task id. Undefined on most nodes. */
   genericHeld: Map<string, readonly GenericResource[]> | undefined
   /** Free generic resources. */
@@ -39,7 +51,23 @@ export class NodeEntry implements NodeLoad, NodeRoom {
     this.row = row
     this.node = node
   }
+
+  get cpuHeadroom(): number {
+    return this.totalCpu - this.tasksCpu
+  }
+
+  get memoryHeadroom(): number {
+    return this.totalMemory - this.otherMemory - this.tasksPeakMemory
+  }
+
+  get availableMemory(): number {
+    return this.totalMemory - this.otherMemory - this.tasksCurrentMemory
+  }
 }
+
+/** New volumes avoid a disk that has less than this share free, unless that is still more than `AMPLE_DISK_BYTES`. */
+const FILLING_DISK_SHARE = 0.2
+const AMPLE_DISK_BYTES = 50e9
 
 /** Number of changes kept. A candidate list that is further behind is rebuilt. */
 const JOURNAL_LIMIT = 200_000
@@ -53,13 +81,25 @@ interface Reservation {
   readonly generic: readonly GenericResource[]
   /** False when the task is being stopped. It still holds its resources. */
   readonly active: boolean
+  /** Its replacement has a node, or is getting one. The slot then counts only there. */
+  readonly isReplaced: boolean
+  readonly footprint: Footprint
 }
+
+/** Service → row → number of tasks on that node. */
+type Tallies = Map<string, Map<number, number>>
 
 export class NodeTable {
   readonly #byRow: (NodeEntry | undefined)[] = []
   readonly #byId = new Map<string, NodeEntry>()
-  /** Service → row → number of its active tasks on that node. */
-  readonly #tallies = new Map<string, Map<number, number>>()
+  /** The active tasks that stay. */
+  readonly #tallies: Tallies = new Map()
+  /** The active tasks that are being replaced. */
+  readonly #replaced: Tallies = new Map()
+  /** The number of nodes that accept tasks, and of the active tasks on them. */
+  #readyNodes = 0
+  #tasksOnReadyNodes = 0
+  #crowdingLimit = Infinity
   /** Totals of all nodes. */
   totalCpu = 0
   totalMemory = 0
@@ -91,6 +131,10 @@ export class NodeTable {
     return this.#tallies.get(serviceId)?.get(row) ?? 0
   }
 
+  replacedTasksOf(serviceId: string, row: number): number {
+    return this.#replaced.get(serviceId)?.get(row) ?? 0
+  }
+
   /** Returns the number of active tasks of the service by row, for nodes that have any. */
   tallyOf(serviceId: string): ReadonlyMap<number, number> | undefined {
     return this.#tallies.get(serviceId)
@@ -111,6 +155,11 @@ export class NodeTable {
     return this.#journal.slice(sequence - this.#journalStart)
   }
 
+  /** Returns the row of the change that followed `sequence`, which must be recent. */
+  changedAt(sequence: number): number {
+    return this.#journal[sequence - this.#journalStart] as number
+  }
+
   setNode(node: Node): void {
     let entry = this.#byId.get(node.id)
     if (entry === undefined) {
@@ -122,7 +171,7 @@ export class NodeTable {
     const reservedMemory = entry.totalMemory - entry.freeMemory
     const resources = node.description?.resources
     entry.node = node
-    entry.ready = takesTasks(node)
+    this.#setReady(entry, takesTasks(node))
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
     entry.totalCpu = resources?.nanoCpus ?? 0
@@ -143,9 +192,40 @@ export class NodeTable {
     if (entry === undefined) return
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
+    this.#setReady(entry, false)
     this.#byId.delete(nodeId)
     this.#byRow[entry.row] = undefined
     this.#touch(entry)
+  }
+
+  #setReady(entry: NodeEntry, ready: boolean): void {
+    const change = Number(ready) - Number(entry.ready)
+    entry.ready = ready
+    this.#readyNodes += change
+    this.#tasksOnReadyNodes += change * entry.activeTasks
+  }
+
+  /** Applies what a sample says about the node itself. */
+  setSample(entry: NodeEntry, { otherMemoryBytes, diskFreeBytes, diskTotalBytes }: NodeSample): void {
+    entry.otherMemory = otherMemoryBytes
+    entry.isDiskFilling = diskFreeBytes < Math.min(diskTotalBytes * FILLING_DISK_SHARE, AMPLE_DISK_BYTES)
+    this.#touch(entry)
+  }
+
+  /**
+   * Brings `isCrowded` of all nodes up to date. Call it before each decision. With n nodes, the limit changes once in n / 4
+   * tasks, so the pass over the nodes adds only a constant cost to each task.
+   */
+  reviewCrowding(): void {
+    const limit = computeCrowdingLimit(this.#tasksOnReadyNodes, this.#readyNodes)
+    if (limit === this.#crowdingLimit) return
+    this.#crowdingLimit = limit
+    for (const entry of this.#byId.values()) {
+      const isCrowded = entry.activeTasks >= limit
+      if (isCrowded === entry.isCrowded) continue
+      entry.isCrowded = isCrowded
+      this.#touch(entry)
+    }
   }
 
   /**
@@ -160,10 +240,13 @@ export class NodeTable {
     this.#count(placement, -1)
   }
 
-  #count({ taskId, entry, requirement, generic, active }: Reservation, sign: 1 | -1): void {
+  #count({ taskId, entry, requirement, generic, active, isReplaced, footprint }: Reservation, sign: 1 | -1): void {
     if (entry === undefined) return
     entry.freeCpu -= sign * requirement.cpu
     entry.freeMemory -= sign * requirement.memory
+    entry.tasksCpu += sign * footprint.cpu
+    entry.tasksPeakMemory += sign * footprint.peakMemory
+    entry.tasksCurrentMemory += sign * footprint.currentMemory
     if (requirement.hostPorts.length > 0) countPorts(entry, requirement.hostPorts, sign)
     if (generic.length > 0) {
       entry.genericHeld ??= new Map()
@@ -171,22 +254,16 @@ export class NodeTable {
       else entry.genericHeld.delete(taskId)
       this.#recountGeneric(entry)
     }
-    if (active) {
+    if (active && !isReplaced) {
       entry.activeTasks += sign
-      // Attachments of containers have the service id ''. They are not counted, because shared candidate lists use that
-      // id for a service without tasks.
-      if (requirement.serviceId !== '') this.#tally(requirement.serviceId, entry.row, sign)
+      entry.isCrowded = entry.activeTasks >= this.#crowdingLimit
+      if (entry.ready) this.#tasksOnReadyNodes += sign
     }
+    // Attachments of containers have the service id ''. They are not counted, because shared candidate lists use that
+    // id for a service without tasks.
+    if (active && requirement.serviceId !== '')
+      countTask(isReplaced ? this.#replaced : this.#tallies, requirement.serviceId, entry.row, sign)
     this.#touch(entry)
-  }
-
-  #tally(serviceId: string, row: number, sign: 1 | -1): void {
-    let tally = this.#tallies.get(serviceId)
-    if (tally === undefined) this.#tallies.set(serviceId, (tally = new Map<number, number>()))
-    const count = (tally.get(row) ?? 0) + sign
-    if (count > 0) tally.set(row, count)
-    else tally.delete(row)
-    if (tally.size === 0) this.#tallies.delete(serviceId)
   }
 
   #recountGeneric(entry: NodeEntry): void {
@@ -203,6 +280,15 @@ export class NodeTable {
     this.#journal = this.#journal.slice(dropped)
     this.#journalStart += dropped
   }
+}
+
+function countTask(tallies: Tallies, serviceId: string, row: number, sign: 1 | -1): void {
+  let tally = tallies.get(serviceId)
+  if (tally === undefined) tallies.set(serviceId, (tally = new Map<number, number>()))
+  const count = (tally.get(row) ?? 0) + sign
+  if (count > 0) tally.set(row, count)
+  else tally.delete(row)
+  if (tally.size === 0) tallies.delete(serviceId)
 }
 
 function countPorts(entry: NodeEntry, ports: readonly string[], sign: 1 | -1): void {

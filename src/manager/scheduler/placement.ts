@@ -1,7 +1,7 @@
 /** Tasks in the scheduler: first in a group that waits for nodes, then on a node. */
-import type { GenericResource } from '../../../proto/gen/objects.ts'
+import type { GenericResource, Task } from '../../../proto/gen/objects.ts'
 import type { NodeEntry } from './node-table.ts'
-import type { Requirement } from '../placement/index.ts'
+import { NO_FOOTPRINT, type Requirement } from '../placement/index.ts'
 
 const NO_GENERIC: readonly GenericResource[] = []
 
@@ -19,9 +19,15 @@ export class TaskPlacement {
   active = true
   /** Assigned by the scheduler but not committed yet. */
   tentative = false
+  readonly predecessor: Task['predecessor']
+  /** These three belong to `TaskLedger`. */
+  isReplaced = false
+  footprint = NO_FOOTPRINT
+  measuredBytes: number | undefined
 
-  constructor(taskId: string, requirement: Requirement) {
-    this.taskId = taskId
+  constructor(task: Task, requirement: Requirement) {
+    this.taskId = task.id
+    this.predecessor = task.predecessor
     this.requirement = requirement
   }
 }
@@ -35,6 +41,8 @@ const FEW = 64
  * list until the list is read, or until half of it is removed tasks.
  */
 export class TaskGroup {
+  readonly id: string
+  /** Names the service version. */
   readonly key: string
   readonly requirement: Requirement
   /** Sequence of the node table at which no node fitted the remaining tasks. */
@@ -43,7 +51,8 @@ export class TaskGroup {
   #next = 0
   #size = 0
 
-  constructor(key: string, requirement: Requirement) {
+  constructor(id: string, key: string, requirement: Requirement) {
+    this.id = id
     this.key = key
     this.requirement = requirement
   }

@@ -1,23 +1,33 @@
 /** Placement strategies. Each ranks the nodes that passed the filters. */
+import type { Footprint } from '../placement/index.ts'
 
-/** Facts about a node. All amounts are reservations: CPU in nanocores (10⁻⁹ of a core), memory in bytes. */
+/** Facts about a node. CPU is in nanocores (10⁻⁹ of a core), and memory in bytes. */
 export interface NodeLoad {
   readonly totalCpu: number
   readonly totalMemory: number
-  readonly freeCpu: number
-  readonly freeMemory: number
+  /** What remains if every task uses its estimate or its reservation, whichever is larger. It can be negative. */
+  readonly cpuHeadroom: number
+  readonly memoryHeadroom: number
+  /** What remains now. */
+  readonly availableMemory: number
   /** Tasks of all services that are meant to run on the node. */
   readonly activeTasks: number
+  /** See `computeCrowdingLimit`. */
+  readonly isCrowded: boolean
+  readonly isDiskFilling: boolean
 }
 
 export interface ServiceFacts {
-  /** Reservation of one task. */
-  readonly cpu: number
-  readonly memory: number
-  /** Wanted number of tasks; 0 if unknown. */
+  /** What one task needs. */
+  readonly footprint: Footprint
+  readonly hasReservation: boolean
+  readonly hasVolumes: boolean
+  /** Desired number of tasks; 0 if unknown. */
   readonly replicas: number
   /** Number of nodes that have a task of the service. */
   readonly nodesInUse: number
+  /** On a node with more tasks of the service, a replacement would leave it less spread. Infinity for other tasks. */
+  readonly maxTasks: number
 }
 
 /**
@@ -31,20 +41,59 @@ export interface ServiceFacts {
  */
 export type Strategy = (node: NodeLoad, tasksOfService: number, service: ServiceFacts) => number
 
-/**
- * Distance between the tiers of a ranking. Higher than any count of tasks, and low enough that a double keeps 19
- * fractional bits.
- */
-const TIER = 2 ** 32
+/** Every order within a tier is below this. A double still keeps 26 fractional bits beside the highest penalty. */
+const TIER = 2 ** 20
 
-/**
- * Returns the share of the node's CPU plus the share of its memory that would remain free. The lower, the better the
- * fit.
- */
-function remainingShare(node: NodeLoad, service: ServiceFacts): number {
-  const cpu = node.totalCpu > 0 ? (node.freeCpu - service.cpu) / node.totalCpu : 0
-  const memory = node.totalMemory > 0 ? (node.freeMemory - service.memory) / node.totalMemory : 0
-  return cpu + memory
+/** Penalties, from the mildest to the worst. Each outweighs all that can occur together before it. */
+const CROWDED = TIER
+const LACKS_HEADROOM = 2 * TIER
+const DISK_FILLING = 4 * TIER
+const HAS_REPLICA = 8 * TIER
+const HAS_THIRD_OF_REPLICAS = 16 * TIER
+const REDUCES_SPREAD = 32 * TIER
+const LACKS_MEMORY = 64 * TIER
+
+/** Returns true if the task is known to need more memory than the node has available now. */
+export function lacksMemory(node: NodeLoad, { currentMemory }: Footprint): boolean {
+  return currentMemory > 0 && node.availableMemory < currentMemory
+}
+
+function penaliseShortage(node: NodeLoad, service: ServiceFacts): number {
+  const memory = lacksMemory(node, service.footprint) ? LACKS_MEMORY : 0
+  const disk = service.hasVolumes && node.isDiskFilling ? DISK_FILLING : 0
+  return memory + disk
+}
+
+const toShare = (amount: number, total: number): number => (total > 0 ? amount / total : 0)
+
+/** A shortage of CPU only slows tasks down, so it counts less than memory. */
+const CPU_WEIGHT = 0.25
+/** Each task adds this share for the page cache and the bursts that no estimate has. It also distributes tiny tasks. */
+const TASK_WEIGHT = 0.002
+/** Replicas get busy at the same time, so they stay evenly distributed over nodes with similar headroom. */
+const REPLICA_WEIGHT = 0.01
+
+/** Prefers the node on which the largest share of headroom remains. */
+function emptiestFirst(node: NodeLoad, tasksOfService: number, { footprint }: ServiceFacts): number {
+  const memory = 1 - toShare(node.memoryHeadroom - footprint.peakMemory, node.totalMemory)
+  const cpu = 1 - toShare(node.cpuHeadroom - footprint.cpu, node.totalCpu)
+  const order = memory + cpu * CPU_WEIGHT + node.activeTasks * TASK_WEIGHT + tasksOfService * REPLICA_WEIGHT
+  return Math.min(order, TIER - 1)
+}
+
+/** Prefers the fullest node on which the peaks of all tasks fit. The margin of the estimates stays free there. */
+function fullestFirst(node: NodeLoad, tasksOfService: number, service: ServiceFacts): number {
+  const memory = node.memoryHeadroom - service.footprint.peakMemory
+  const cpu = node.cpuHeadroom - service.footprint.cpu
+  if (memory < 0) return LACKS_HEADROOM + emptiestFirst(node, tasksOfService, service)
+  if (cpu < 0) return CROWDED + emptiestFirst(node, tasksOfService, service)
+  return toShare(cpu, node.totalCpu) + toShare(memory, node.totalMemory)
+}
+
+function mostHeadroomFirst(node: NodeLoad, tasksOfService: number, service: ServiceFacts): number {
+  const order = emptiestFirst(node, tasksOfService, service)
+  if (node.memoryHeadroom < service.footprint.peakMemory) return LACKS_HEADROOM + order
+  return node.isCrowded ? CROWDED + order : order
 }
 
 /** More than any node's number of tasks, so that the tasks of the same service always count more. */
@@ -53,34 +102,33 @@ const MORE_THAN_TASKS_OF_A_NODE = 2 ** 24
 /** Swarm's order: the fewest tasks of this service, then the fewest tasks of all services. */
 export const spread: Strategy = (node, tasksOfService) => tasksOfService * MORE_THAN_TASKS_OF_A_NODE + node.activeTasks
 
-/** Packs tasks on the fullest node by CPU and memory reservations together, so that other nodes become empty. */
-export const pack: Strategy = (node, _tasksOfService, service) => remainingShare(node, service)
+/** Packs tasks on the fullest node by CPU and memory together, so that other nodes become empty. */
+export const pack: Strategy = (node, tasksOfService, service) =>
+  penaliseShortage(node, service) + fullestFirst(node, tasksOfService, service)
 
 /** A service first gets tasks on this many nodes before they are packed, so that it survives the loss of two nodes. */
 const AVAILABILITY_NODES = 3
-/**
- * Weight of a task of the same service when nodes have equally many tasks. For any realistic count the sum is less than
- * one task.
- */
-const TIE_WEIGHT = 2 ** -18
 
 /**
- * Packs tasks on few nodes, but keeps each service available.
+ * Uses the nodes' memory well, but keeps each service available.
  *
  * Until the replicas are on three nodes (or on as many as there are replicas), nodes without a replica come first.
- * After that, the fullest node with enough free resources comes first. A node with a third of the replicas is used only
- * if no other node fits.
- *
- * Tasks without reservations go to the node with the fewest tasks, because their load is unknown.
+ * After that, a task with a reservation goes to the fullest node on which it fits. A node with a third of the replicas
+ * gets it only if no other node fits. A task without a reservation goes where the most headroom remains, because it may
+ * outgrow its estimate.
  */
 export const binpack: Strategy = (node, tasksOfService, service) => {
-  const reserves = service.cpu > 0 || service.memory > 0
-  const order = reserves ? remainingShare(node, service) : node.activeTasks + tasksOfService * TIE_WEIGHT
-  const spreading = service.nodesInUse < Math.min(AVAILABILITY_NODES, service.replicas)
-  const share = Math.ceil(service.replicas / AVAILABILITY_NODES)
-  const aboveShare = reserves && tasksOfService > 0 && tasksOfService >= share
-  const tier = tasksOfService === 0 ? 0 : aboveShare ? 2 : spreading ? 1 : 0
-  return tier * TIER + order
+  const rank = service.hasReservation ? fullestFirst : mostHeadroomFirst
+  return (
+    penaliseShortage(node, service) + penaliseReplicas(tasksOfService, service) + rank(node, tasksOfService, service)
+  )
+}
+
+function penaliseReplicas(tasks: number, { hasReservation, replicas, nodesInUse, maxTasks }: ServiceFacts): number {
+  if (tasks === 0) return 0
+  if (tasks > maxTasks) return REDUCES_SPREAD
+  if (hasReservation && tasks >= Math.ceil(replicas / AVAILABILITY_NODES)) return HAS_THIRD_OF_REPLICAS
+  return nodesInUse < Math.min(AVAILABILITY_NODES, replicas) ? HAS_REPLICA : 0
 }
 
 /** To add a strategy, add a row here. */

@@ -11,6 +11,7 @@ import type {
   BackupRepository,
   Cluster,
   Config,
+  Estimate,
   GitSource,
   Network,
   Node,
@@ -34,6 +35,7 @@ export interface ObjectKinds {
   readonly node: Node
   readonly service: Service
   readonly serviceVersions: ServiceVersions
+  readonly estimate: Estimate
   readonly release: Release
   readonly releaseContent: ReleaseContent
   readonly releaseImages: ReleaseImages

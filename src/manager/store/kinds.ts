@@ -71,6 +71,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },
   serviceVersions: { kind: 'serviceVersions', noun: 'versions of service', names: () => [], uniqueName: false },
+  estimate: { kind: 'estimate', noun: 'estimate of service', names: () => [], uniqueName: false },
   // `byName` finds the releases of a stack.
   release: { kind: 'release', noun: 'release', names: ({ stack }) => named(stack), uniqueName: false },
   releaseContent: { kind: 'releaseContent', noun: 'content of release', names: () => [], uniqueName: false },

@@ -32,11 +32,25 @@ export function hasDoneItsWork(task: Task): boolean {
 
 /** Returns true if the task has ended in a way for which its spec is to blame, and not its machine. */
 export function hasCrashed(task: Task): boolean {
+  if (isEvictionExcused(task)) return false
   return endedByItself(task) && !hasDoneItsWork(task) && !hasEndedWithNode(task)
 }
 
 export function hasEndedWithNode(task: Task): boolean {
   return findTaskCause(task.status)?.code === 'node-down'
+}
+
+export function wasEvicted(task: Task): boolean {
+  return isDead(task) && findTaskCause(task.status)?.code === 'evicted'
+}
+
+/** Each eviction tells the scheduler more about the task's size. After so many in a row, the cluster has no room for it. */
+const EXCUSED_EVICTIONS = 2
+
+/** Returns true if the scheduler may have chosen too small a node, and gets another attempt. */
+function isEvictionExcused(task: Task): boolean {
+  if (!wasEvicted(task) || task.spec?.restart?.condition === RestartCondition.NONE) return false
+  return (task.predecessor?.evictions ?? 0) < EXCUSED_EVICTIONS
 }
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */

@@ -1,7 +1,7 @@
 /** Decides which volumes move together, whether they can, and where to. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
-import { belongsOn, refusalOfAll, takesTasks } from '../placement/index.ts'
+import { belongsOn, computeBalance, findFootprint, NO_SAMPLES, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
@@ -148,7 +148,7 @@ export type MovePlan =
   /** It will soon be known. The tasks keep running meanwhile. */
   | { readonly kind: 'undecided' }
 
-/** Chooses the target of a move that the leader starts by itself: the node with the fewest tasks. */
+/** Chooses the target of a move that the leader starts by itself: a node with memory for the tasks, and few others. */
 export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): MovePlan {
   const fixed = whyFixed(view, group, true)
   if (fixed !== undefined) return { kind: 'impossible', reason: fixed }
@@ -161,8 +161,11 @@ export function planMove(view: ReadView, group: VolumeGroup, nowMs: number): Mov
   const preferred = new Set(group.volumes.flatMap((volume) => traitsOf(volume.driver)?.preferredNodes?.(volume) ?? []))
   const [best] = verdicts
     .filter(({ reason }) => reason === undefined)
-    .map(({ node }) => ({ node, load: loadOf(view, node) }))
-    .sort((a, b) => Number(preferred.has(b.node.id)) - Number(preferred.has(a.node.id)) || a.load - b.load)
+    .map(({ node }) => ({ node, missing: findMissingMemory(view, group, node), load: loadOf(view, node) }))
+    .sort(
+      (a, b) =>
+        a.missing - b.missing || Number(preferred.has(b.node.id)) - Number(preferred.has(a.node.id)) || a.load - b.load,
+    )
   if (best) return { kind: 'move', target: best.node }
   if (others.some(isReconnecting)) return { kind: 'undecided' }
   const reasons = verdicts.map(({ node, reason = '' }) => `${nameOfNode(node).hostname}: ${reason}`).sort()
@@ -182,6 +185,12 @@ function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): str
   return volumes
     .flatMap(({ failures }) => failures)
     .find(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS)?.reason
+}
+
+/** Returns by how many bytes the estimates of the group's tasks exceed the node's headroom; 0 if they fit or are unknown. */
+function findMissingMemory(view: ReadView, { tasks }: VolumeGroup, node: Node): number {
+  const needed = tasks.reduce((sum, task) => sum + findFootprint(view, task).currentMemory, 0)
+  return needed === 0 ? 0 : Math.max(0, needed - computeBalance(view, node, NO_SAMPLES).headroom)
 }
 
 /** Counts incoming volumes too, so that the volumes of a drained node do not all choose the same target. */

@@ -19,6 +19,7 @@ import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
 import { isRestore } from './operations.ts'
 import { POINTS_LABEL } from './origin.ts'
+import { TASK_MOVE_LABEL } from '../service-state.ts'
 
 const LISTED_NAMES = 20
 /** A copy is usually one period and one transfer behind. */
@@ -126,12 +127,13 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
 
 const LABEL_VALUES = {
   [MOVE_LABEL]: ['never', 'empty', 'cache'],
+  [TASK_MOVE_LABEL]: ['never'],
   [SHARED_LABEL]: ['true', 'false'],
   [POINTS_LABEL]: ['off', 'required'],
 }
 
 /** @throws invalid-argument `bad-spec` */
-export function checkVolumeLabels({ spec }: Service): void {
+export function checkLabelValues({ spec }: Service): void {
   for (const [label, allowed] of Object.entries(LABEL_VALUES)) {
     const value = spec?.annotations?.labels[label]
     if (value !== undefined && !allowed.includes(value))

@@ -99,7 +99,7 @@ function judgeNetwork({ user }: Deployer, { spec = NetworkSpec.create() }: Netwo
 
 /** The labels of docs/guides that act only on the service itself. */
 const SERVICE_LABELS =
-  /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined|shared)|migration\.(constraints|volumes)|volume\.move|restore-points|database\.upgrades-itself|backup(\.(exclude|max-pause|max-silence|test|dump|dump-volume|restore))?)$/
+  /^essaim\.((scale|schedule|update)(\..*)?|http\.(access-log|confined|shared)|migration\.(constraints|volumes)|(volume|task)\.move|restore-points|database\.upgrades-itself|backup(\.(exclude|max-pause|max-silence|test|dump|dump-volume|restore))?)$/
 const KEEP_LABEL = 'essaim.backup.keep'
 /** With these, a stolen key could delete the old backups within minutes. A deployer must leave them as they are. */
 const RETENTION_LABELS = [KEEP_LABEL, 'essaim.backup.schedule']

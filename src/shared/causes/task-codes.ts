@@ -4,6 +4,7 @@
 export const PLAIN_CODES = [
   'no-address',
   'no-suitable-node',
+  'awaits-memory',
   'node-unsuitable',
   'volume-unavailable',
   'no-such-image',

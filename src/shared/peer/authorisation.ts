@@ -52,6 +52,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     UpdateNode: CONTROL,
     RemoveNode: CONTROL,
     ForecastNode: reading(CONTROL),
+    GetCapacity: reading(CONTROL),
   },
   maintenance: {
     StartMaintenance: CONTROL,

@@ -229,6 +229,8 @@ function advise(name: string, task: Task | undefined): string {
   if (lackedMemory(cause))
     return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
   if (isHeldBack(task?.status)) return 'Keep one server for this database'
+  if (cause?.code === 'awaits-memory')
+    return `Add a node, or make ${name} use less memory; "essaim top" shows the headroom`
   if (cause?.code === 'no-suitable-node')
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
   if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`

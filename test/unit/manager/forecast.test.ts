@@ -16,7 +16,7 @@ async function forecast(world: World, fails: boolean, keepsMajority = true): Pro
       draft,
       draft.get('node', 'a') ?? assert.fail(),
       { fails, keepsMajority },
-      { nowMs: 1e6, random: systemRandom },
+      { samples: new Map(), nowMs: 1e6, random: systemRandom },
     ),
   )
   assert.equal(dump(), before, 'the store has not changed')

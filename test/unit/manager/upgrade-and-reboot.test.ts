@@ -371,7 +371,7 @@ test('the forecast of a reboot names the services that have no other replica, an
     volumes: [volume('data@a', { db: [1] })],
   })
   const found = store.draft((draft) =>
-    forecastReboot(draft, draft.get('node', 'a')!, { nowMs: 1e6, random: systemRandom }),
+    forecastReboot(draft, draft.get('node', 'a')!, { samples: new Map(), nowMs: 1e6, random: systemRandom }),
   )
   assert.deepEqual(
     found.map(({ serviceName, effect }) => `${serviceName} ${effect.replace(/ on [bc]$/, '')}`),
@@ -391,7 +391,7 @@ test('the forecast says that a task does not return to a paused node', async () 
     volumes: [volume('data@a', { db: [1] })],
   })
   const [found] = store.draft((draft) =>
-    forecastReboot(draft, draft.get('node', 'a')!, { nowMs: 1e6, random: systemRandom }),
+    forecastReboot(draft, draft.get('node', 'a')!, { samples: new Map(), nowMs: 1e6, random: systemRandom }),
   )
   assert.match(found?.effect ?? '', /until you activate the node/)
 })

@@ -1,6 +1,6 @@
 /** The Nodes page: how full is each node, and can it be taken out? */
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
-import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
+import { formatNodeLoss, type NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
 import { useNodes, useStatus, useUsage } from '../../data/cluster.ts'
@@ -9,6 +9,7 @@ import {
   compareNames,
   describeNode,
   Empty,
+  formatBytes,
   formatCount,
   formatList,
   Loaded,
@@ -20,7 +21,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
-import { CpuMeter, formatRole, MemoryMeter, NodePage } from './node.tsx'
+import { CpuMeter, formatHeadroom, formatRole, MemoryMeter, NodePage } from './node.tsx'
 import './nodes.css'
 
 export function NodesPage({ name }: PageProps) {
@@ -53,13 +54,15 @@ function createColumns(usage: ReadonlyMap<string, NodeUsage>): readonly Column<N
     { title: 'Tasks', number: true, wideOnly: true, cell: ({ ID }) => usage.get(ID)?.Tasks ?? '–', sortBy: countTasks },
     { title: 'CPU', wideOnly: true, cell: (node) => <CpuMeter node={node} usage={usage.get(node.ID)} /> },
     { title: 'Memory', cell: (node) => <MemoryMeter node={node} usage={usage.get(node.ID)} /> },
+    { title: 'Headroom', number: true, wideOnly: true, cell: ({ ID }) => formatHeadroom(usage.get(ID)) },
   ]
 }
 
 function NodeList() {
   const nodes = useNodes()
   const status = useStatus().data
-  const columns = createColumns(new Map(useUsage().data?.Nodes.map((usage) => [usage.ID, usage])))
+  const { Nodes, LargestNode } = useUsage().data ?? {}
+  const columns = createColumns(new Map(Nodes?.map((usage) => [usage.ID, usage])))
   const add = useMay('admin') && (
     <a class="button" href={href('settings', '', { tab: 'nodes' })}>
       Add a node
@@ -69,6 +72,7 @@ function NodeList() {
     <Page title="Nodes" summary={nodes.data && summarize(nodes.data)} actions={add}>
       <Maintenance status={status} />
       <Problems problems={status?.Problems.filter(({ Subject }) => Subject.Type === 'node') ?? []} />
+      {LargestNode && <p>{formatNodeLoss(LargestNode, formatBytes)}</p>}
       <Loaded live={nodes}>
         {(all) => (
           <div class="node-list">

@@ -95,12 +95,20 @@ export function NodePage({ node }: { readonly node: Node }) {
   )
 }
 
+export function formatHeadroom(usage: NodeUsage | undefined): string {
+  if (usage?.Headroom === undefined) return '–'
+  return usage.Headroom > 0 ? formatBytes(usage.Headroom) : 'none'
+}
+
 function Present({ node }: { readonly node: Node }) {
   const usage = useUsage().data?.Nodes.find(({ ID }) => ID === node.ID)
   const { DiskUsed, DiskSize } = usage?.Used ?? {}
   return (
     <>
-      <Section title="How full it is" summary="The scheduler counts what tasks have reserved, not what they use.">
+      <Section
+        title="How full it is"
+        summary={`Headroom: ${formatHeadroom(usage)}. That is the memory that remains when all tasks reach their estimates.`}
+      >
         <div class="node-meters">
           <CpuMeter node={node} usage={usage} />
           <MemoryMeter node={node} usage={usage} />

@@ -20,6 +20,8 @@ import {
   serviceStackOf,
   State,
   Tabs,
+  formatBytes,
+  formatCores,
 } from '../../ui/index.ts'
 import { HistoryList } from '../history/list.tsx'
 import { LogViewer } from '../logs/viewer.tsx'
@@ -117,6 +119,12 @@ function Overview({ service }: { readonly service: Service }) {
       {tasks && <UpdateProgress service={service} tasks={tasks} />}
       <Crash service={service} />
       <Tasks service={service} />
+      {usage?.Estimate && (
+        <p class="muted">
+          Estimate for each task: {formatBytes(usage.Estimate.Memory)} of memory and {formatCores(usage.Estimate.Cpu)}.
+          The scheduler uses it to choose nodes.
+        </p>
+      )}
       <UsagePlots
         by="service"
         name={name}

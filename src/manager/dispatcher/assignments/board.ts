@@ -185,6 +185,7 @@ export class AssignmentBoard {
       case 'acmeCertificate':
       case 'backupRepository':
       case 'serviceVersions':
+      case 'estimate':
       case 'release':
       case 'releaseContent':
       case 'releaseImages':

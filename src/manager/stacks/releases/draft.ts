@@ -3,6 +3,8 @@ import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../
 import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
+import type { NodeSamples } from '../../placement/index.ts'
+import { OverlapBudget } from './plan-memory.ts'
 import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
 
@@ -17,6 +19,7 @@ export class Draft {
   /** The images that the user has proven. */
   readonly images: string[]
   readonly kind: DraftKind
+  readonly memory: OverlapBudget
   variables: VariableRecord | undefined
   /** For each service to which the leader gives other values: the deployers who have chosen these, or their templates. */
   readonly variableAuthors = new Map<string, readonly string[]>()
@@ -34,10 +37,11 @@ export class Draft {
   readonly created: Reference[] = []
   readonly obsolete: Reference[] = []
 
-  constructor(writer: Writer, images: string[], kind: DraftKind) {
+  constructor(writer: Writer, images: string[], kind: DraftKind, samples: NodeSamples) {
     this.writer = writer
     this.images = images
     this.kind = kind
+    this.memory = new OverlapBudget(writer.view, samples)
   }
 
   get isRollback(): boolean {

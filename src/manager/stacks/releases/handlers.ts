@@ -37,7 +37,7 @@ export interface ReleaseHandlerParts {
   /** The machine's clock. */
   readonly clock: Clock
   readonly random: Random
-  readonly usage: Pick<ClusterUsage, 'reports'>
+  readonly usage: Pick<ClusterUsage, 'reports' | 'samples'>
   /** Notes that a commit has become a release, in the transaction that stores it. It may refuse the release. */
   readonly recordRelease?: (view: WriteView, commit: GitCommit, release: Release, warnings: readonly string[]) => void
 }
@@ -167,11 +167,21 @@ function cancel(run: Run, user: string): void {
   run.save()
 }
 
-function plan({ store, random }: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): PlannedRelease {
+function plan(
+  { store, random, usage }: ReleaseHandlerParts,
+  request: ReleaseRequest,
+  call: CallContext,
+): PlannedRelease {
   if (request.timeoutMs < 0 || request.timeoutMs > MAX_TIMEOUT_MS)
     throw invalidArgument('bad-release', 'TimeoutMs must be at most 24 hours', { facts: { field: 'TimeoutMs' } })
   const images = call.caller.kind === 'user' ? call.caller.images : []
-  const context = { random, nowMs: store.clock.wallMs(), deployerId: deployerOf(call), images }
+  const context = {
+    random,
+    nowMs: store.clock.wallMs(),
+    deployerId: deployerOf(call),
+    images,
+    samples: usage.samples(),
+  }
   return store.draft((view) => planRelease({ ...context, view }, request))
 }
 

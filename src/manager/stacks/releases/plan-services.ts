@@ -11,7 +11,7 @@ import { failedPrecondition, invalidArgument, naming } from '../../../shared/bas
 import { planBuilds, provenImages, withImages } from '../images/index.ts'
 import { hasRoutes } from '../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../task-rules/same-spec.ts'
-import { isPaused } from '../../task-rules/update-status.ts'
+import { isPaused, isStartFirst } from '../../task-rules/update-status.ts'
 import { belongsOn } from '../../placement/index.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -207,8 +207,24 @@ function tryAll(
   const images = [...draft.images, ...provenImages(view, releaseId(stack, number)), ...builds.map(({ name }) => name)]
   return all.map((entry) => {
     const spec = withFiles(withImages(entry.spec, builds), files)
-    return naming(`service ${entry.name}`, () => tryOne(draft, { ...entry, spec }, { networks, images }))
+    // A rollback's entry has the verdict of the earlier release.
+    const sent = { ...entry, spec, lacksMemory: undefined }
+    return checkMemory(
+      draft,
+      naming(`service ${entry.name}`, () => tryOne(draft, sent, { networks, images })),
+    )
   })
+}
+
+/** Turns an implicit start-first into stop-first, if no node has room for a second task. */
+function checkMemory(draft: Draft, outcome: Outcome): Outcome {
+  const { entry, replacesTasks } = outcome
+  const service = findService(draft.writer.view, draft.writer.stack, entry.name)
+  if (!replacesTasks || service === undefined || !isStartFirst(service)) return outcome
+  const shortage = draft.memory.claim(service)
+  if (shortage === undefined || entry.hasOrder) return outcome
+  draft.notes.push(shortage)
+  return { ...outcome, entry: { ...entry, lacksMemory: true } }
 }
 
 interface Facts {

@@ -12,6 +12,7 @@ import { invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
+import type { NodeSamples } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
@@ -56,6 +57,7 @@ export interface PlannedRelease extends Pick<
 export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 'deployerId'> {
   /** The images that a deployer has proven. */
   readonly images: readonly string[]
+  readonly samples: NodeSamples
 }
 
 const knowsProjects = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
@@ -73,7 +75,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const writer = { ...context, stack, user, number: (listReleases(view, stack)[0]?.number ?? 0) + 1 }
   actorOf(writer)
   if (target === undefined) throw invalidArgument('bad-release', 'a release needs Services or RollbackTo')
-  const draft = new Draft(writer, [...context.images], target.$case)
+  const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   draft.warnings.push(...request.warnings)
   if (target.$case === 'variables') {
     validate(draft, target.value.changed ?? WantedStack.create(), true)

@@ -82,7 +82,7 @@ export function deployService(
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = view.get('service', id)?.spec ?? spec
-  const startsFirst = current !== undefined && !entry.hasOrder && mayStartFirst(stored)
+  const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(stored)
   const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
 }
@@ -133,7 +133,8 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   }
   changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)
   const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
-  const startsFirst = !entry.hasRollbackOrder && wasStartFirst && mayStartFirst(current.spec ?? spec)
+  const startsFirst =
+    !entry.hasRollbackOrder && !entry.lacksMemory && wasStartFirst && mayStartFirst(current.spec ?? spec)
   return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
     // The tag still leads to the image that has failed.
     imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },

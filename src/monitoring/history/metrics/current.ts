@@ -1,4 +1,5 @@
 /** Adds up the newest samples of the nodes, for `essaim top` and the dashboard. Pure. */
+import type { Capacity } from '../../../../proto/gen/forecast.ts'
 import type {
   CurrentUsage,
   NodeUsage,
@@ -25,6 +26,8 @@ export interface ClusterView {
     readonly runningTasks: number
     readonly desiredTasks: number
   }[]
+  /** Absent if the leader runs an earlier version. */
+  readonly capacity?: Capacity | undefined
   readonly warnings: readonly string[]
 }
 
@@ -64,23 +67,34 @@ export function toCurrentUsage(view: ClusterView, withTasks: boolean): CurrentUs
       const resources = { Reserved: sumResources([each], 'reserved'), Limit: sumResources([each], 'limit') }
       return { ID: task.id, Name, ServiceID, NodeID, Used: toUsed([each], restartsOfSlot.get(Name)), ...resources }
     })
+  const { estimates = {}, headroomBytes = {}, largestNode } = view.capacity ?? {}
   return {
+    ...(largestNode && {
+      LargestNode: {
+        Name: largestNode.hostname,
+        OtherNodes: largestNode.otherNodes,
+        MissingMemory: largestNode.missingBytes,
+      },
+    }),
     Nodes: nodes.map(({ id, name, capacity, report, latest }): NodeUsage => ({
       ID: id,
       Name: name,
       Used: latest.length === 0 ? {} : toUsed(latest.slice(0, 1), report?.restarts),
       Reserved: sumResources(latest, 'reserved'),
       Capacity: capacity,
+      ...(headroomBytes[id] !== undefined && { Headroom: headroomBytes[id] }),
       Tasks: countTasks(latest),
     })),
     Services: view.services.map(({ id, name }): ServiceUsage => {
       const own = byService.get(id) ?? []
+      const estimate = estimates[id]
       return {
         ID: id,
         Name: name,
         Used: toUsed(own, restartsOfService.get(id)),
         Reserved: sumResources(own, 'reserved'),
         Limit: sumResources(own, 'limit'),
+        ...(estimate && { Estimate: { Cpu: estimate.nanoCpus / 1e9, Memory: estimate.memoryBytes } }),
         Tasks: countTasks(own),
       }
     }),

@@ -64,6 +64,8 @@ export const NodeUsage = z.object({
   /** The sum of the reservations of its tasks. */
   Reserved: ResourceAmounts,
   Capacity: ResourceAmounts,
+  /** The bytes of memory that remain if all its tasks reach their estimates. It can be negative. */
+  Headroom: z.optional(NUMBER),
   Tasks: INTEGER,
 })
 export type NodeUsage = Infer<typeof NodeUsage>
@@ -76,18 +78,31 @@ export const ServiceUsage = z.object({
   Reserved: ResourceAmounts,
   /** 0 means no limit. */
   Limit: ResourceAmounts,
+  /** What the scheduler expects one task to need. Absent until a task was measured. */
+  Estimate: z.optional(ResourceAmounts),
   Tasks: INTEGER,
 })
 export type ServiceUsage = Infer<typeof ServiceUsage>
 
 export const TaskUsage = z.object({
-  ...z.omit(ServiceUsage, { Tasks: true }).shape,
+  ...z.omit(ServiceUsage, { Tasks: true, Estimate: true }).shape,
   ServiceID: TEXT,
   NodeID: TEXT,
 })
 export type TaskUsage = Infer<typeof TaskUsage>
 
+/** Whether the other nodes have the memory for the tasks of the largest node, by their estimates. */
+export const LargestNodeLoss = z.object({
+  Name: TEXT,
+  /** How many other nodes accept tasks. */
+  OtherNodes: INTEGER,
+  /** The bytes that the tasks without room would need; 0 if all fit. */
+  MissingMemory: NUMBER,
+})
+export type LargestNodeLoss = Infer<typeof LargestNodeLoss>
+
 export const CurrentUsage = z.object({
+  LargestNode: z.optional(LargestNodeLoss),
   Nodes: z.array(NodeUsage),
   Services: z.array(ServiceUsage),
   /** The running tasks. Empty unless the query has `tasks=true`. */

@@ -6,13 +6,23 @@ import { TaskState, type Node, type Task } from '../../../../proto/gen/objects.t
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
 import { nodeAttribute } from '../../../../src/manager/constraint/index.ts'
 import { meetsConstraints } from '../../../kit/constraints.ts'
-import { strategyNamed, type NodeLoad } from '../../../../src/manager/scheduler/strategies.ts'
+import { strategyNamed } from '../../../../src/manager/scheduler/strategies.ts'
 import { makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
+import { NodeSample } from '../../../../proto/gen/usage.ts'
+import {
+  computeCrowdingLimit,
+  takesTasks,
+  toDeclaredResources,
+  toFootprint,
+  type Footprint,
+} from '../../../../src/manager/placement/index.ts'
 
 class Model {
   readonly nodes: Node[] = []
   readonly placed = new Map<string, Task>()
   readonly replicas = new Map<string, number>()
+  readonly estimates = new Map<string, { readonly memoryBytes: number; readonly nanoCpus: number }>()
+  readonly measured = new Map<string, number>()
   strategy = 'spread'
 
   /** The node for the task, or undefined. */
@@ -43,16 +53,32 @@ class Model {
     return [...this.placed.values()].filter((task) => task.serviceId === serviceId && task.nodeId === node.id).length
   }
 
-  #facts(node: Node): NodeLoad {
+  #sumOn(node: Node, amount: (task: Task) => number): number {
     const here = [...this.placed.values()].filter((task) => task.nodeId === node.id)
-    const sum = (amount: (task: Task) => number): number => here.reduce((total, task) => total + amount(task), 0)
-    const total = node.description?.resources
+    return here.reduce((total, task) => total + amount(task), 0)
+  }
+
+  #footprint(task: Task): Footprint {
+    return toFootprint(toDeclaredResources(task.spec), this.estimates.get(task.serviceId), this.measured.get(task.id))
+  }
+
+  #facts(node: Node) {
+    const sum = (amount: (task: Task) => number): number => this.#sumOn(node, amount)
+    const { nanoCpus: totalCpu = 0, memoryBytes: totalMemory = 0 } = node.description?.resources ?? {}
+    const ready = this.nodes.filter(takesTasks)
+    const tasksOnReady = ready.reduce((total, each) => total + this.#sumOn(each, () => 1), 0)
+    const activeTasks = sum(() => 1)
     return {
-      totalCpu: total?.nanoCpus ?? 0,
-      totalMemory: total?.memoryBytes ?? 0,
-      freeCpu: (total?.nanoCpus ?? 0) - sum((task) => task.spec?.resources?.reservations?.nanoCpus ?? 0),
-      freeMemory: (total?.memoryBytes ?? 0) - sum((task) => task.spec?.resources?.reservations?.memoryBytes ?? 0),
-      activeTasks: here.length,
+      totalCpu,
+      totalMemory,
+      freeCpu: totalCpu - sum((task) => task.spec?.resources?.reservations?.nanoCpus ?? 0),
+      freeMemory: totalMemory - sum((task) => task.spec?.resources?.reservations?.memoryBytes ?? 0),
+      cpuHeadroom: totalCpu - sum((task) => this.#footprint(task).cpu),
+      memoryHeadroom: totalMemory - sum((task) => this.#footprint(task).peakMemory),
+      availableMemory: totalMemory - sum((task) => this.#footprint(task).currentMemory),
+      activeTasks,
+      isCrowded: activeTasks >= computeCrowdingLimit(tasksOnReady, ready.length),
+      isDiskFilling: false,
     }
   }
 
@@ -77,10 +103,13 @@ class Model {
   }
 
   #score(node: Node, task: Task): number {
-    const wants = task.spec?.resources?.reservations
+    const { cpu, memory } = toDeclaredResources(task.spec)
+    const isUnknown = memory === 0 && !this.estimates.has(task.serviceId)
     return strategyNamed(this.strategy)(this.#facts(node), this.#tasksOf(task.serviceId, node), {
-      cpu: wants?.nanoCpus ?? 0,
-      memory: wants?.memoryBytes ?? 0,
+      footprint: { ...this.#footprint(task), ...(isUnknown && { peakMemory: 2 ** 29 }) },
+      hasReservation: cpu > 0 || memory > 0,
+      hasVolumes: false,
+      maxTasks: Infinity,
       replicas: this.replicas.get(task.serviceId) ?? 0,
       nodesInUse: this.nodes.filter((other) => this.#tasksOf(task.serviceId, other) > 0).length,
     })
@@ -97,8 +126,8 @@ const nodeOptions = fc.record({
 })
 const optional = <T>(value: fc.Arbitrary<T>): fc.Arbitrary<T | undefined> => fc.option(value, { nil: undefined })
 const taskOptions = fc.record({
-  cpus: fc.integer({ min: 0, max: 4 }).map((half) => half / 2),
-  memory: fc.integer({ min: 0, max: 4 }).map((half) => half * 2 ** 29),
+  cpus: fc.constantFrom(0, 0, 0, 0.5, 1, 2),
+  memory: fc.constantFrom(0, 0, 0, 1, 3, 4).map((half) => half * 2 ** 29),
   constraints: fc.constantFrom([], [], ['node.labels.dc==a'], ['node.labels.rack!=1']),
   preferences: fc.constantFrom([], [], ['node.labels.dc'], ['node.labels.dc', 'node.labels.rack']),
   maxReplicas: fc.constantFrom(0, 0, 0, 2),
@@ -115,6 +144,14 @@ const steps = fc.array(
       }),
     },
     { weight: 3, arbitrary: fc.record({ kind: fc.constant('end' as const), pick: fc.nat(1_000) }) },
+    {
+      weight: 3,
+      arbitrary: fc.record({
+        kind: fc.constantFrom('estimate' as const, 'sample' as const),
+        pick: fc.nat(1_000),
+        bytes: fc.integer({ min: 1, max: 8 }).map((eighths) => eighths * 2 ** 27),
+      }),
+    },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant('churn' as const), pick: fc.nat(9) }) },
     {
       weight: 2,
@@ -136,7 +173,7 @@ for (const [strategy, lists, sharingLimit] of ['spread', 'pack', 'binpack'].flat
       [name, 'own', 0],
     ] as const,
 )) {
-  test(`${strategy}, ${lists} lists: every decision is the model's, through joins, label changes, ends and refusals`, () => {
+  test(`${strategy}, ${lists} lists: every decision is the model's, through joins, label changes, estimates, samples, ends and refusals`, () => {
     fc.assert(
       fc.property(
         fc.array(taskOptions, { minLength: 4, maxLength: 4 }),
@@ -173,6 +210,7 @@ function run(
     if (action.kind === 'node') changeNode(core, model, `n${action.pick}`, action.options, action.down)
     else if (action.kind === 'churn') churn(core, model, action.pick)
     else if (action.kind === 'end') endTask(core, model, action.pick)
+    else if (action.kind !== 'add') MEASURES[action.kind](core, model, action.pick, action.bytes)
     else {
       const service = `s${action.service}`
       for (let index = 0; index < action.count; index += 1) {
@@ -183,6 +221,21 @@ function run(
       }
     }
   }
+}
+
+const MEASURES = {
+  estimate(core: SchedulerCore, model: Model, pick: number, bytes: number): void {
+    const estimate = { memoryBytes: 3 * bytes, nanoCpus: pick * 1e6 }
+    model.estimates.set(`s${pick % 4}`, estimate)
+    core.setEstimate(`s${pick % 4}`, estimate)
+  },
+  /** The node reports on all tasks of the cluster, but only its own may count. */
+  sample(core: SchedulerCore, model: Model, pick: number, memoryBytes: number): void {
+    const nodeId = `n${pick % 10}`
+    for (const task of model.placed.values()) if (task.nodeId === nodeId) model.measured.set(task.id, memoryBytes)
+    const tasks = [...model.placed.keys()].map((taskId) => ({ taskId, memoryBytes }))
+    core.setSample(nodeId, NodeSample.fromPartial({ tasks }))
+  },
 }
 
 function expectSame(core: SchedulerCore, model: Model, task: Task): void {

@@ -1,0 +1,135 @@
+/**
+ * Decides which task leaves a node that is short of memory, and where it goes. Pure.
+ *
+ * Pressure is read from what a node uses now, never from estimates: other nodes influence those, and could otherwise draw
+ * tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes back.
+ */
+import { MountType, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
+import { resolvePath } from '../../shared/base/clean-path.ts'
+import { listConditions } from '../../shared/causes/conditions.ts'
+import { nodeAttribute } from '../constraint/index.ts'
+import { computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, takesTasks } from '../placement/index.ts'
+import type { Footprint, MemoryBalance } from '../placement/index.ts'
+import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import { createdAtMs, isWanted, stateOf } from '../task-rules/task-life.ts'
+import { isPaused, isUpdating } from '../task-rules/update-status.ts'
+import { keepsData, runsDatabase } from '../volumes/index.ts'
+
+/** A node is under pressure when less than this share of its memory is available. */
+const PRESSURE_SHARE = 0.1
+/** A move leaves this share available on its target, and aims for the same on its source. */
+const RELIEVED_SHARE = 0.15
+/** A task below this share of its node's memory is not worth a restart. */
+const SMALLEST_SHARE = 0.005
+/** A task that has moved stays for this long. */
+const STAY_MS = 24 * 3_600_000
+
+export interface TaskMove {
+  readonly task: Task
+  readonly service: Service
+  readonly target: Node
+}
+
+export const isUnderPressure = ({ available, capacity }: Pick<MemoryBalance, 'available' | 'capacity'>): boolean =>
+  available < capacity * PRESSURE_SHARE
+
+/** Returns true if the node can take the task without coming under pressure, now or at the peaks of its tasks. */
+export function hasRoomToSpare({ headroom, available, capacity }: MemoryBalance, footprint: Footprint): boolean {
+  const remaining = available - footprint.currentMemory * ESTIMATE_MARGIN
+  return headroom >= footprint.peakMemory && remaining >= capacity * RELIEVED_SHARE
+}
+
+/**
+ * Returns the move that relieves `source`: the smallest task that is enough, or else the largest one.
+ *
+ * @param source its `tasks` are the candidates
+ * @param nodes all nodes that have a sample
+ * @param nowMs by the store's clock
+ */
+export function planRelief(
+  view: ReadView,
+  source: MemoryBalance,
+  nodes: readonly MemoryBalance[],
+  nowMs: number,
+): TaskMove | undefined {
+  const targets = rankTargets(nodes).filter(({ node }) => node.id !== source.node.id)
+  for (const [task, footprint] of rankTasks(source)) {
+    const service = view.get('service', task.serviceId)
+    const roomy = targets.filter((target) => hasRoomToSpare(target, footprint))
+    if (service === undefined || roomy.length === 0 || !mayMove(view, service, task, nowMs)) continue
+    const keepsSpread = createSpreadCheck(view, service, source.node)
+    const replacement = { ...task, spec: service.spec?.task, nodeId: '' }
+    const target = roomy.find(({ node }) => keepsSpread(node) && refusalOn(view, replacement, node) === undefined)
+    if (target !== undefined) return { task, service, target: target.node }
+  }
+  return undefined
+}
+
+function rankTasks({ tasks, capacity, available }: MemoryBalance): readonly (readonly [Task, Footprint])[] {
+  const shortage = capacity * RELIEVED_SHARE - available
+  const ascending = [...tasks]
+    .filter(([, { currentMemory }]) => currentMemory >= capacity * SMALLEST_SHARE)
+    .sort(([, left], [, right]) => left.currentMemory - right.currentMemory)
+  const sufficient = ascending.filter(([, { currentMemory }]) => currentMemory >= shortage)
+  const smaller = ascending.filter(([, { currentMemory }]) => currentMemory < shortage)
+  return [...sufficient, ...smaller.reverse()]
+}
+
+/** Sorts the healthy nodes as the scheduler would: crowded nodes last, and otherwise by their share of headroom. */
+function rankTargets(nodes: readonly MemoryBalance[]): readonly MemoryBalance[] {
+  const active = nodes.filter(({ node }) => takesTasks(node))
+  const taskCount = active.reduce((sum, { tasks }) => sum + tasks.size, 0)
+  const limit = computeCrowdingLimit(taskCount, active.length)
+  const rank = ({ tasks, headroom, capacity }: MemoryBalance): number =>
+    Number(tasks.size >= limit) - headroom / capacity
+  return active
+    .filter(({ node, headroom }) => headroom > 0 && listConditions(node).length === 0)
+    .sort((left, right) => rank(left) - rank(right))
+}
+
+function mayMove(view: ReadView, service: Service, task: Task, nowMs: number): boolean {
+  if (effectiveMode(service)?.$case !== 'replicated') return false
+  if (service.spec?.annotations?.labels[TASK_MOVE_LABEL] === 'never') return false
+  // With `on-failure`, the task may be a batch that runs to its end, and would begin again.
+  if ((task.spec?.restart?.condition ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
+  if (task.predecessor?.isMove === true && nowMs - createdAtMs(task) < STAY_MS) return false
+  return isStateless(view, service, task) && isAtRest(view, service)
+}
+
+/** A read-only volume keeps its task in place too, because other nodes do not have its files. */
+function isStateless(view: ReadView, service: Service, task: Task): boolean {
+  const mounts = containerOf(service.spec)?.mounts ?? []
+  const writes = mounts.some(
+    ({ type, readOnly }) => !readOnly && (type === MountType.VOLUME || type === MountType.BIND),
+  )
+  const targets = new Set(mounts.map(({ target }) => resolvePath('/', target)))
+  const imageVolumes = task.status?.container?.imageVolumes?.split(',') ?? []
+  const hasAnonymousVolume = imageVolumes.some((path) => !targets.has(resolvePath('/', path)))
+  return !writes && !hasAnonymousVolume && !keepsData(service) && !runsDatabase(view, service)
+}
+
+/** Returns true if every slot has exactly one running task, so that a service loses at most one replica at a time. */
+function isAtRest(view: ReadView, service: Service): boolean {
+  if (isUpdating(service) || isPaused(service) || isBeingReleased(view, service)) return false
+  const wanted = [...view.tasks({ serviceId: service.id })].filter(isWanted)
+  const slots = new Set(wanted.map(({ slot }) => slot))
+  return slots.size === wanted.length && wanted.every((task) => stateOf(task) === TaskState.RUNNING)
+}
+
+/** The check passes if the target, and each of its branches in the placement preferences, has fewer replicas than the source. */
+function createSpreadCheck(view: ReadView, service: Service, source: Node): (target: Node) => boolean {
+  const wanted = [...view.tasks({ serviceId: service.id })].filter(isWanted)
+  const homes = wanted.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
+  const preferences = service.spec?.task?.placement?.preferences ?? []
+  const keys = [...preferences.map(({ spreadDescriptor }) => spreadDescriptor), 'node.id']
+  const toBranches = (node: Node): readonly string[] => {
+    const values = keys.map((key) => nodeAttribute(key, node) ?? '')
+    return values.map((_, level) => JSON.stringify(values.slice(0, level + 1)))
+  }
+  const replicas = Map.groupBy(homes.flatMap(toBranches), (branch) => branch)
+  const count = (branch = ''): number => replicas.get(branch)?.length ?? 0
+  const from = toBranches(source)
+  return (target) => toBranches(target).every((to, level) => to === from[level] || count(to) < count(from[level]))
+}

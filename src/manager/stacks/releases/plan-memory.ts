@@ -1,0 +1,88 @@
+/** Finds the services of a release whose new task cannot run beside the old one, because no node has the memory. */
+import type { Service, Task } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { formatSize } from '../../../shared/base/units.ts'
+import { computeBalance, ESTIMATE_MARGIN, refusalOn, type NodeSamples } from '../../placement/index.ts'
+import { usesEstimates } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { isWanted, mayRun } from '../../task-rules/task-life.ts'
+
+/** This share of a node's memory stays free during the overlap, because the node evicts a task before it is full. */
+const SPARE_SHARE = 0.05
+
+/** The memory that the nodes have available now. The services of a release start together, so they share it. */
+export class OverlapBudget {
+  readonly #view: ReadView
+  readonly #samples: NodeSamples
+  /** Bytes by node id, for the nodes that were considered so far. */
+  readonly #available = new Map<string, number>()
+
+  constructor(view: ReadView, samples: NodeSamples) {
+    this.#view = view
+    this.#samples = samples
+  }
+
+  /**
+   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now.
+   * Returns a sentence for the plan, and takes nothing, if there is not enough.
+   */
+  claim(service: Service): string | undefined {
+    if (!usesEstimates(this.#view)) return undefined
+    const tasks = [...this.#view.tasks({ serviceId: service.id })].filter((task) => isWanted(task) && mayRun(task))
+    const byNode = Map.groupBy(tasks, ({ nodeId }) => nodeId)
+    const parallelism = service.spec?.update?.parallelism ?? 1
+    const claims = new Map<string, number>()
+    for (const own of byNode.values()) {
+      const bytes = this.#measure(own, parallelism)
+      if (bytes === 0) continue
+      // With one slot at a time, each overlap can use the memory of the previous one.
+      const total = (nodeId: string): number =>
+        parallelism === 1 ? Math.max(claims.get(nodeId) ?? 0, bytes) : (claims.get(nodeId) ?? 0) + bytes
+      const nodeId = this.#listTargets(service, own, byNode).find((id) => this.#availableOn(id) >= total(id))
+      if (nodeId === undefined) return formatShortage(service, bytes)
+      claims.set(nodeId, total(nodeId))
+    }
+    for (const [nodeId, bytes] of claims) this.#available.set(nodeId, this.#availableOn(nodeId) - bytes)
+    return undefined
+  }
+
+  /** Returns the bytes for the second tasks that these tasks of one node can have at the same time; 0 if unknown. */
+  #measure(tasks: readonly Task[], parallelism: number): number {
+    const sizes = tasks.map(
+      ({ id, nodeId }) => this.#samples.get(nodeId)?.tasks.find(({ taskId }) => taskId === id)?.memoryBytes ?? 0,
+    )
+    return Math.max(...sizes) * ESTIMATE_MARGIN * Math.min(tasks.length, parallelism || Infinity)
+  }
+
+  /** Yields the nodes that could take a replacement for one of `own`, without making the service less spread. */
+  *#listTargets(service: Service, own: readonly Task[], byNode: ReadonlyMap<string, readonly Task[]>) {
+    const [task] = own
+    if (task === undefined) return
+    const replacement = { ...task, spec: service.spec?.task, nodeId: '' }
+    const isTied = task.slot === 0 || task.volumeIds.length > 0
+    const home = this.#view.get('node', task.nodeId)
+    const mustLeave = !isTied && (home === undefined || refusalOn(this.#view, replacement, home) !== undefined)
+    if (!mustLeave) yield task.nodeId
+    if (isTied) return
+    for (const node of this.#view.list('node')) {
+      const keepsSpread = mustLeave || (byNode.get(node.id)?.length ?? 0) < own.length
+      if (keepsSpread && refusalOn(this.#view, replacement, node) === undefined) yield node.id
+    }
+    // If every node refuses the new task, memory is not the obstacle, and the old task must keep running.
+    if (mustLeave) yield task.nodeId
+  }
+
+  #availableOn(nodeId: string): number {
+    const known = this.#available.get(nodeId)
+    const node = this.#view.get('node', nodeId)
+    if (known !== undefined || node === undefined) return known ?? 0
+    const { available, capacity } = computeBalance(this.#view, node, this.#samples)
+    const bytes = available - capacity * SPARE_SHARE
+    this.#available.set(nodeId, bytes)
+    return bytes
+  }
+}
+
+const formatShortage = (service: Service, bytes: number): string =>
+  `${nameOf(service)} stops each task before it starts the new one, because no suitable node has ` +
+  `${formatSize(bytes)} of memory for a second task; requests through a route wait meanwhile`

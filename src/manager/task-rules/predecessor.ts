@@ -1,0 +1,38 @@
+/** Describes the task that a new task replaces, for the scheduler and the restart policy. Pure. */
+import { TaskState, type Task, type Task_Predecessor as Predecessor } from '../../../proto/gen/objects.ts'
+import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { createdAtMs, isWanted, mayRun, newestFirst, wasEvicted } from './task-life.ts'
+
+/** How long the replacement of an evicted task waits for room, before it starts without. Each eviction doubles this. */
+const FIRST_BACKOFF_MS = 10_000
+const MAX_BACKOFF_MS = 5 * 60_000
+/** A task that has lasted this long starts a new count, so that a slow leak causes only short interruptions. */
+const BACKOFF_RESET_MS = 2 * MAX_BACKOFF_MS
+
+/** @param tasks all tasks of the slot. Returns undefined if none has had a node */
+export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined {
+  const placed = tasks.filter((task) => task.nodeId !== '' && task.desiredState < TaskState.REMOVE).sort(newestFirst)
+  // If a start-first replacement has failed, the older task still runs.
+  const replaced = placed.find((task) => isWanted(task) && mayRun(task)) ?? placed[0]
+  if (replaced === undefined) return undefined
+  return { taskId: replaced.id, nodeId: replaced.nodeId, evictions: 0, usedBytes: 0, isMove: false, overlaps: false }
+}
+
+/** Returns what the replacement of a failed task must know about evictions. */
+export function countEvictions(failed: Task): Pick<Predecessor, 'evictions' | 'usedBytes'> {
+  if (!wasEvicted(failed)) return { evictions: 0, usedBytes: 0 }
+  const cause = findTaskCause(failed.status)
+  const lifeMs = (failed.status?.appliedAtMs ?? 0) - createdAtMs(failed)
+  const earlier = lifeMs < BACKOFF_RESET_MS ? failed.predecessor : undefined
+  return {
+    evictions: (earlier?.evictions ?? 0) + 1,
+    usedBytes: Math.max(earlier?.usedBytes ?? 0, cause?.code === 'evicted' ? cause.usedBytes : 0),
+  }
+}
+
+/** Returns true if the task replaces an evicted one. */
+export const followsEviction = (task: Pick<Task, 'predecessor'>): boolean => (task.predecessor?.evictions ?? 0) > 0
+
+export function evictionBackoffMs({ evictions }: Predecessor): number {
+  return Math.min(FIRST_BACKOFF_MS * 2 ** (evictions - 1), MAX_BACKOFF_MS)
+}

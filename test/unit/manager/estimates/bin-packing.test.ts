@@ -1,0 +1,223 @@
+/** Estimates, placement, evictions and moves, with the leader's real loops and simulated nodes. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FailureAction, GitSource, TaskState, UpdateOrder, UpdateState } from '../../../../proto/gen/objects.ts'
+import { computeCapacity, forecastNode } from '../../../../src/manager/forecast/index.ts'
+import { findEstimate } from '../../../../src/manager/placement/index.ts'
+import { OverlapBudget } from '../../../../src/manager/stacks/releases/plan-memory.ts'
+import { ESTIMATES_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
+import { cyclic, DAY_MS, HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
+
+type Settings = Parameters<typeof PackingCluster.start>[1]
+
+const start = (sizes: readonly number[], settings?: Settings): Promise<PackingCluster> =>
+  PackingCluster.start(
+    sizes.map((size) => size * MIB),
+    settings,
+  )
+const on = (nodeId: string): PartialSpec => ({ task: { placement: { constraints: [`node.id==${nodeId}`] } } })
+
+/** Deploys the services one after another, so that each is measured before the next. Sizes are in MiB. */
+async function deploy(cluster: PackingCluster, sizes: Record<string, number>, spec?: PartialSpec): Promise<void> {
+  for (const [name, size] of Object.entries(sizes)) {
+    await cluster.deploy(name, steady(size * MIB), spec)
+    await cluster.clock.run(30_000)
+  }
+}
+
+test('an estimate exists after the first sample, and changes neither the service nor its task', async () => {
+  const cluster = await start([1_000])
+  await cluster.deploy('web', steady(200 * MIB))
+  await cluster.clock.run(1_000)
+  const before = [cluster.service('web'), cluster.tasks('web')]
+  await cluster.clock.run(10_000)
+  assert.equal(cluster.estimate('web'), 232 * MIB)
+  assert.deepEqual([cluster.service('web'), cluster.tasks('web')], before)
+})
+
+test('a cluster with a daily cycle writes nothing after its first day, also under a new leader', async () => {
+  const cluster = await start([1_000], { sampleMs: 30_000 })
+  await cluster.deploy('web', cyclic(200 * MIB, DAY_MS, seededRandom(1)))
+  await cluster.clock.run(DAY_MS)
+  const { index } = cluster.view
+  await cluster.elect()
+  await cluster.clock.run(2.5 * DAY_MS)
+  assert.ok(cluster.estimateWrites > 0)
+  assert.equal(cluster.view.index, index)
+})
+
+test('an estimate outlives an update and scaling to zero, falls after a whole day below it, and ends with its service', async () => {
+  const cluster = await start([1_000], { sampleMs: 30_000 })
+  await deploy(cluster, { web: 400 })
+  await deploy(cluster, { web: 400 }, replicas(0))
+  await cluster.clock.run(2 * DAY_MS)
+  await deploy(cluster, { web: 80 })
+  await cluster.clock.run(23 * HOUR_MS)
+  assert.equal(cluster.estimate('web'), 460 * MIB)
+  await cluster.clock.run(2 * HOUR_MS)
+  assert.equal(cluster.estimate('web'), 92 * MIB)
+  await cluster.store.update((view) => view.remove('service', cluster.service('web').id))
+  await cluster.clock.run(1_000)
+  assert.equal(cluster.view.count('estimate'), 0)
+})
+
+test('the figures of an update that is rolled back go with it', async () => {
+  const cluster = await start([1_000])
+  await deploy(cluster, { web: 80 })
+  await deploy(cluster, { web: 800 }, { update: { parallelism: 1, monitorNs: 300e9 } })
+  assert.equal(cluster.estimate('web'), 920 * MIB)
+  await cluster.update('web')
+  await cluster.clock.run(MINUTE_MS)
+  assert.equal(cluster.estimate('web'), 92 * MIB)
+})
+
+test("a preview starts from its parent's estimate, and never changes it", async () => {
+  const cluster = await start([1_000])
+  const source = GitSource.fromPartial({ id: 'shop', branches: [{ stack: 'shop-fix' }] })
+  await cluster.store.update((view) => view.create('gitSource', source))
+  await deploy(cluster, { shop_web: 80 })
+  await cluster.deploy('shop-fix_web', steady(400 * MIB), { annotations: { labels: { [STACK_LABEL]: 'shop-fix' } } })
+  assert.equal(findEstimate(cluster.view, cluster.service('shop-fix_web').id)?.memoryBytes, 92 * MIB)
+  await cluster.clock.run(MINUTE_MS)
+  assert.deepEqual([cluster.estimate('shop_web'), cluster.estimate('shop-fix_web')], [92 * MIB, 460 * MIB])
+})
+
+test('a cluster of the previous feature level stores no estimates and no predecessors', async () => {
+  const cluster = await start([1_000], { featureLevel: ESTIMATES_LEVEL - 1 })
+  await deploy(cluster, { web: 80 })
+  await deploy(cluster, { web: 90 })
+  assert.equal(cluster.estimateWrites, 0)
+  assert.deepEqual(
+    cluster.tasks('web').map(({ predecessor }) => predecessor),
+    [undefined, undefined],
+  )
+})
+
+test('nine unknown services start on nodes of very different sizes without a kill', async () => {
+  const cluster = await start([400, 400, 3_000])
+  await Promise.all(Array.from({ length: 9 }, (_, index) => cluster.deploy(`s${index}`, steady(150 * MIB))))
+  await cluster.clock.run(10 * MINUTE_MS)
+  assert.deepEqual([cluster.view.countTasksIn(TaskState.RUNNING), cluster.kills, cluster.moves], [9, [], []])
+})
+
+test('pack fills a node to a safe level, and leaves the last one empty', async () => {
+  const cluster = await start([1_000, 1_000, 1_000], { spec: { schedulerStrategy: 'pack' } })
+  await deploy(cluster, { web: 200 })
+  await deploy(cluster, { web: 200 }, replicas(6))
+  assert.equal(cluster.homes('web').join(), 'n1,n1,n1,n1,n2,n2')
+})
+
+test('a node that claims an enormous size wins only a limited share of the tasks', async () => {
+  const cluster = await start([4_000, 4_000, 4_000, 4_000])
+  const liar = await cluster.addNode(4_000 * MIB, 2 ** 50)
+  for (let index = 0; index < 40; index += 1) await deploy(cluster, { [`s${index}`]: 50 })
+  assert.ok(liar.containers.size > 8 && liar.containers.size <= 21, `it has ${liar.containers.size} of 40`)
+})
+
+test('one node alone cannot raise the estimate of a service that also runs elsewhere', async () => {
+  const cluster = await start([1_000])
+  const liar = await cluster.addNode(1_000 * MIB, 2 ** 40)
+  liar.falsify = (sample) => ({ ...sample, tasks: sample.tasks.map((task) => ({ ...task, peakMemoryBytes: 2 ** 39 })) })
+  await deploy(cluster, { web: 80 }, replicas(2))
+  assert.deepEqual([cluster.homes('web'), cluster.estimate('web')], [['n1', 'n2'], 92 * MIB])
+})
+
+test('after the loss of a node in a full cluster, its tasks wait for room, and no settled task dies', async () => {
+  const cluster = await start([1_000, 1_000, 1_000])
+  const names = ['a', 'b', 'c', 'd', 'e', 'f']
+  for (const name of names) await deploy(cluster, { [name]: 350 }, { task: { restart: { maxAttempts: 2 } } })
+  const context = { samples: cluster.usage.samples(), nowMs: cluster.clock.wallMs(), random: seededRandom(9) }
+  const { tasks } = cluster.store.draft((draft) =>
+    forecastNode(draft, draft.get('node', 'n3')!, { fails: true, keepsMajority: true }, context),
+  )
+  assert.deepEqual(
+    tasks.map(({ reason }) => /^it needs about .* of memory/.test(reason)),
+    [true, true],
+  )
+  assert.equal(computeCapacity(cluster.view, context.samples).largestNode?.missingBytes, 808 * MIB)
+
+  await cluster.setPower('n3', false)
+  await cluster.clock.run(HOUR_MS)
+  assert.deepEqual(
+    cluster.kills.filter(({ ageMs }) => ageMs > 0),
+    [],
+  )
+  assert.ok(cluster.kills.length > 10 && cluster.kills.length < 40, `${cluster.kills.length} retries`)
+  const pending = [...cluster.view.list('task')].filter(({ status }) => status?.state === TaskState.PENDING)
+  assert.deepEqual(
+    pending.map(({ status }) => status?.cause?.code),
+    ['awaits-memory', 'awaits-memory'],
+  )
+
+  await cluster.addNode(1_000 * MIB)
+  await cluster.clock.run(6_000)
+  assert.equal(names.flatMap((name) => cluster.homes(name)).length, 6)
+})
+
+for (const [largest, state] of [
+  [3_000, UpdateState.COMPLETED],
+  [400, UpdateState.ROLLBACK_COMPLETED],
+] as const)
+  test(`an update to 600 MiB that is evicted ${largest > 600 ? 'succeeds on a larger node' : 'everywhere rolls back'}`, async () => {
+    const cluster = await start([400, largest])
+    const spec = { ...replicas(2), update: { parallelism: 1, failureAction: FailureAction.ROLLBACK } }
+    await deploy(cluster, { web: 50 }, spec)
+    await deploy(cluster, { web: 600 }, spec)
+    await cluster.clock.run(3 * MINUTE_MS)
+    assert.ok(cluster.kills.length > 0)
+    assert.deepEqual([cluster.service('web').updateStatus?.state, cluster.homes('web').length], [state, 2])
+  })
+
+test('a new node relieves a full one of the smallest task that is enough, which never stops serving', async () => {
+  const cluster = await start([1_000])
+  await deploy(
+    cluster,
+    { large: 600, medium: 200, enough: 110, small: 40 },
+    { update: { order: UpdateOrder.START_FIRST } },
+  )
+  await cluster.clock.run(HOUR_MS)
+  await cluster.addNode(1_000 * MIB)
+  cluster.clock.watch(() => assert.ok(cluster.homes('enough').length > 0))
+  await cluster.clock.run(HOUR_MS)
+  assert.deepEqual([cluster.homes('enough'), cluster.moves.length, cluster.kills], [['n2'], 1, []])
+})
+
+test('an evicted task that is tied to its node makes a neighbour move', async () => {
+  const cluster = await start([1_000])
+  await deploy(cluster, { web: 500 })
+  await cluster.addNode(1_000 * MIB)
+  await deploy(cluster, { tied: 600 }, on('n1'))
+  await cluster.clock.run(5 * MINUTE_MS)
+  assert.deepEqual([cluster.homes('tied'), cluster.homes('web')], [['n1'], ['n2']])
+})
+
+test("nothing moves if the cluster's setting forbids it", async () => {
+  const cluster = await start([1_000], { spec: { noPressureRelief: true } })
+  await deploy(cluster, { a: 600, b: 350 })
+  await cluster.addNode(1_000 * MIB)
+  await cluster.clock.run(HOUR_MS)
+  assert.deepEqual(cluster.moves, [])
+})
+
+test('--rebalance gives a new node only the tasks that fit there', async () => {
+  const cluster = await start([4_000])
+  await deploy(cluster, { web: 300 }, { ...replicas(6), rebalance: true })
+  await cluster.addNode(500 * MIB)
+  await cluster.clock.run(5 * MINUTE_MS)
+  assert.deepEqual([cluster.homes('web').join(), cluster.kills], ['n1,n1,n1,n1,n1,n2', []])
+})
+
+test('the services of a release share the memory for their second tasks', async () => {
+  const cluster = await start([1_000])
+  await deploy(cluster, { a: 250, b: 250 })
+  const plan = (): readonly boolean[] => {
+    const budget = new OverlapBudget(cluster.view, cluster.usage.samples())
+    return ['a', 'b'].map((name) => budget.claim(cluster.service(name)) === undefined)
+  }
+  assert.deepEqual(plan(), [true, false])
+  await cluster.addNode(1_000 * MIB)
+  assert.deepEqual(plan(), [true, true])
+})
