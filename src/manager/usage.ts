@@ -13,4 +13,4 @@ export interface ClusterUsage {
   onSample(listener: (nodeId: string, sample: NodeSample) => void): () => void
 }
 
-export type SampleSource = Pick<ClusterUsage, 'samples' | 'onSample'>
+export type SampleFeed = Pick<ClusterUsage, 'samples' | 'onSample'>

@@ -4,7 +4,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ServerStreamHandler } from '../rpc/contract.ts'
 import type { Store } from '../store/contract.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 
 /** The components that the handlers need. */
 export interface ControlParts {
@@ -18,7 +18,7 @@ export interface ControlParts {
   /** Collects log lines of tasks from their nodes. Expects full ids. */
   readonly logBroker: { readonly logs: ServerStreamHandler<LogsRequest, LogsReply> }
   /** Without it, nodes count with the estimates of their tasks. */
-  readonly usage?: SampleSource
+  readonly usage?: SampleFeed
   /** Knows how far the copies of a volume are behind. Without it, that is unknown. */
   readonly replication?: { readLagsMs(volume: Volume): Readonly<Record<string, number>> }
 }

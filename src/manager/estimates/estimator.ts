@@ -8,7 +8,7 @@ import type { ReadView } from '../store/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import { isWanted, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
-import { Peaks } from './peaks.ts'
+import { NodePeaks } from './peaks.ts'
 
 /** An estimate can fall at the end of each window. A day covers the cycle of most applications. */
 const WINDOW_MS = 24 * 3_600_000
@@ -26,8 +26,8 @@ const NO_AMOUNTS: Amounts = { memoryBytes: 0, nanoCpus: 0 }
 interface Window {
   readonly startMs: number
   readonly specVersion: number
-  readonly memory: Peaks
-  readonly cpu: Peaks
+  readonly memory: NodePeaks
+  readonly cpu: NodePeaks
   /** The node of the newest sample. A short job has no running task by the time it is reported. */
   lastNodeId: string
 }
@@ -109,8 +109,8 @@ export class Estimator {
     const window = this.#findWindow(service) ?? {
       startMs: nowMs,
       specVersion: service.specVersion,
-      memory: new Peaks(MEMORY_STEP_BYTES),
-      cpu: new Peaks(CPU_STEP_NANOS),
+      memory: new NodePeaks(MEMORY_STEP_BYTES),
+      cpu: new NodePeaks(CPU_STEP_NANOS),
       lastNodeId: '',
     }
     this.#windows.set(service.id, window)

@@ -5,14 +5,14 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { usesEstimates } from '../service-state.ts'
 import { batch, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 import { Estimator } from './estimator.ts'
 
 interface Components {
   readonly store: Store
   readonly clock: Clock
   readonly logger: Logger
-  readonly usage: SampleSource
+  readonly usage: SampleFeed
 }
 
 export class EstimateLoop extends RoundLoop {

@@ -9,7 +9,7 @@ import { ESTIMATE_MARGIN } from '../placement/index.ts'
 /** An estimate falls only if the new value is below this share of it. */
 const FALL_SHARE = 0.8
 
-export class Peaks {
+export class NodePeaks {
   readonly #step: number
   readonly #byNode = new Map<string, number>()
 

@@ -1,5 +1,5 @@
 import type { Random } from '../../shared/base/random.ts'
-import type { NodeSamples } from '../placement/index.ts'
+import type { SamplesByNode } from '../placement/index.ts'
 import type { WriteView } from '../store/index.ts'
 
 /** A draft of the store in which one node is drained or down. */
@@ -10,7 +10,7 @@ export interface Scenario {
   readonly fails: boolean
   /** Why the cluster cannot react at all. */
   readonly obstacle: string | undefined
-  readonly samples: NodeSamples
+  readonly samples: SamplesByNode
   readonly nowMs: number
   readonly random: Random
 }

@@ -12,7 +12,7 @@ import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import type { MaintenanceFacts, NodeHealth } from './plan.ts'
-import type { NodeSamples } from '../placement/index.ts'
+import type { SamplesByNode } from '../placement/index.ts'
 
 export function readFacts(
   view: ReadView,
@@ -133,7 +133,7 @@ function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']
 export function forecastReboot(
   draft: WriteView,
   node: Node,
-  context: { readonly samples: NodeSamples; readonly nowMs: number; readonly random: Random },
+  context: { readonly samples: SamplesByNode; readonly nowMs: number; readonly random: Random },
 ): readonly RebootForecast_Interruption[] {
   const groups = groupTasks(draft, node.id)
   const alone = [...groups.keys()].filter(({ id }) => {

@@ -15,12 +15,12 @@ import type { Store, WriteView } from '../store/index.ts'
 import { forecastReboot, readFacts } from './facts.ts'
 import { planMaintenance } from './plan.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 
 interface MaintenanceComponents {
   readonly store: Store
   readonly random: Random
-  readonly usage?: SampleSource
+  readonly usage?: SampleFeed
   readonly raft: Pick<RaftNode, 'status'>
 }
 

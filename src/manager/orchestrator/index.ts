@@ -25,11 +25,11 @@ import { createOrphanMarker, createTaskReaper } from './reaper.ts'
 import { createRebalancer } from './rebalance.ts'
 import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
   readonly programmed: DrainTracker
-  readonly usage?: SampleSource
+  readonly usage?: SampleFeed
 }
 
 /** Returns all loops. Start them together on a new leader. */

@@ -7,13 +7,13 @@
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
-import { computeBalance, memoryForTasks, type MemoryBalance, type NodeSamples } from '../placement/index.ts'
+import { computeBalance, memoryForTasks, type MemoryBalance, type SamplesByNode } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { mayRelievePressure } from '../service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { followsEviction } from '../task-rules/predecessor.ts'
 import { createdAtMs, isDead, isStuck, isWanted, stateOf } from '../task-rules/task-life.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 import { isUnderPressure, planRelief, type TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type StoreStep } from './steps.ts'
@@ -21,7 +21,7 @@ import { newTask } from './task-factory.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
 
 export interface PressureComponents extends LoopComponents {
-  readonly usage: SampleSource
+  readonly usage: SampleFeed
 }
 
 /** A shorter shortage, such as a migration or the overlap in an update, moves nothing. */
@@ -152,7 +152,7 @@ export class PressureLoop extends RoundLoop {
   }
 
   /** Counts the evicted tasks of a node, and leaves out the tasks whose move has recently failed. */
-  #computeBalance(view: ReadView, node: Node, samples: NodeSamples): MemoryBalance {
+  #computeBalance(view: ReadView, node: Node, samples: SamplesByNode): MemoryBalance {
     const balance = computeBalance(view, node, samples)
     return {
       ...balance,

@@ -20,7 +20,7 @@ import { newTask } from './task-factory.ts'
 import { isStuck, isWanted, nsToMs, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 import { hasRoomToSpare } from './moves.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
@@ -108,7 +108,7 @@ function mayCross(source: BranchCount | undefined, target: BranchCount | undefin
   return source === target || (source?.tasks ?? 0) - (target?.tasks ?? 0) >= 2
 }
 
-function createRoomCheck(view: ReadView, service: Service, usage: SampleSource | undefined): RoomCheck {
+function createRoomCheck(view: ReadView, service: Service, usage: SampleFeed | undefined): RoomCheck {
   if (findEstimate(view, service.id) === undefined) return () => true
   const footprint = findFootprint(view, { serviceId: service.id, spec: service.spec?.task })
   const samples = usage?.samples() ?? NO_SAMPLES
@@ -121,7 +121,7 @@ function createRoomCheck(view: ReadView, service: Service, usage: SampleSource |
   }
 }
 
-export function createRebalancer(components: LoopComponents & { readonly usage?: SampleSource }): LeaderLoop {
+export function createRebalancer(components: LoopComponents & { readonly usage?: SampleFeed }): LeaderLoop {
   const { random } = components
   /** Services to rebalance, with the time of the next move. */
   const pending = new Map<string, number>()

@@ -6,9 +6,9 @@ import { findEstimate, toDeclaredResources, toFootprint, type Footprint } from '
 import { memoryForTasks } from './stored.ts'
 
 /** The newest sample of each node, by node id. A node without a sample counts with the estimates of its tasks. */
-export type NodeSamples = ReadonlyMap<string, NodeSample>
+export type SamplesByNode = ReadonlyMap<string, NodeSample>
 
-export const NO_SAMPLES: NodeSamples = new Map()
+export const NO_SAMPLES: SamplesByNode = new Map()
 
 /** The memory of a node, in bytes. */
 export interface MemoryBalance {
@@ -32,7 +32,7 @@ export function findFootprint(
   return toFootprint(toDeclaredResources(task.spec), findEstimate(view, task.serviceId), measuredBytes)
 }
 
-export function computeBalance(view: ReadView, node: Node, samples: NodeSamples): MemoryBalance {
+export function computeBalance(view: ReadView, node: Node, samples: SamplesByNode): MemoryBalance {
   const sample = samples.get(node.id)
   const measured = new Map(sample?.tasks.map(({ taskId, memoryBytes }) => [taskId, memoryBytes]))
   const capacity = memoryForTasks(node)

@@ -30,7 +30,7 @@ export {
   findFootprint,
   NO_SAMPLES,
   type MemoryBalance,
-  type NodeSamples,
+  type SamplesByNode,
 } from './headroom.ts'
 export { claim, computeFreeResources, demandOn, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 export { computeGroupKey, GroupKeys, toRequirement, type Requirement } from './requirement.ts'

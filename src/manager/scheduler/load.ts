@@ -1,6 +1,6 @@
 /** Builds the scheduler's state from the store. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { findEstimate, type NodeSamples } from '../placement/index.ts'
+import { findEstimate, type SamplesByNode } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { SchedulerCore } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
@@ -8,7 +8,7 @@ import { FAILURE_WINDOW_MS } from './failures.ts'
 /** @param addTask passes a task to the core. The caller decides when tasks with volumes get their binding */
 export function loadCore(
   view: ReadView,
-  samples: NodeSamples,
+  samples: SamplesByNode,
   now: { readonly monotonicMs: number; readonly wallMs: number },
   addTask: (core: SchedulerCore, task: Task) => void,
 ): SchedulerCore {

@@ -18,7 +18,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import type { SampleSource } from '../usage.ts'
+import type { SampleFeed } from '../usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { loadCore } from './load.ts'
@@ -30,7 +30,7 @@ export interface SchedulerComponents {
   /** For the ids of new volumes. */
   readonly random?: Random
   /** Without it, nodes count with the estimates of their tasks. */
-  readonly usage?: SampleSource
+  readonly usage?: SampleFeed
 }
 
 /** Limit of assignments per round. They take some tens of milliseconds, and then other work gets its turn. */
@@ -48,7 +48,7 @@ class SchedulerLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
   readonly #random: Random | undefined
-  readonly #usage: SampleSource | undefined
+  readonly #usage: SampleFeed | undefined
   #core = new SchedulerCore()
   /** Pending tasks with volumes. Their bindings are computed at the start of a round. */
   readonly #withVolumes = new Set<string>()

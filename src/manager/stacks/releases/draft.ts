@@ -3,7 +3,7 @@ import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../
 import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
-import type { NodeSamples } from '../../placement/index.ts'
+import type { SamplesByNode } from '../../placement/index.ts'
 import { OverlapBudget } from './plan-memory.ts'
 import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
@@ -37,7 +37,7 @@ export class Draft {
   readonly created: Reference[] = []
   readonly obsolete: Reference[] = []
 
-  constructor(writer: Writer, images: string[], kind: DraftKind, samples: NodeSamples) {
+  constructor(writer: Writer, images: string[], kind: DraftKind, samples: SamplesByNode) {
     this.writer = writer
     this.images = images
     this.kind = kind

@@ -2,7 +2,7 @@
 import type { Service, Task } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { formatSize } from '../../../shared/base/units.ts'
-import { computeBalance, ESTIMATE_MARGIN, refusalOn, type NodeSamples } from '../../placement/index.ts'
+import { computeBalance, ESTIMATE_MARGIN, refusalOn, type SamplesByNode } from '../../placement/index.ts'
 import { usesEstimates } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { isWanted, mayRun } from '../../task-rules/task-life.ts'
@@ -13,11 +13,11 @@ const SPARE_SHARE = 0.05
 /** The memory that the nodes have available now. The services of a release start together, so they share it. */
 export class OverlapBudget {
   readonly #view: ReadView
-  readonly #samples: NodeSamples
+  readonly #samples: SamplesByNode
   /** Bytes by node id, for the nodes that were considered so far. */
   readonly #available = new Map<string, number>()
 
-  constructor(view: ReadView, samples: NodeSamples) {
+  constructor(view: ReadView, samples: SamplesByNode) {
     this.#view = view
     this.#samples = samples
   }

@@ -12,7 +12,7 @@ import { invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { PROJECTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { routeWarnings } from '../../control/http.ts'
-import type { NodeSamples } from '../../placement/index.ts'
+import type { SamplesByNode } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
@@ -57,7 +57,7 @@ export interface PlannedRelease extends Pick<
 export interface PlanContext extends Pick<Writer, 'view' | 'random' | 'nowMs' | 'deployerId'> {
   /** The images that a deployer has proven. */
   readonly images: readonly string[]
-  readonly samples: NodeSamples
+  readonly samples: SamplesByNode
 }
 
 const knowsProjects = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= PROJECTS_LEVEL
