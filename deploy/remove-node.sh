@@ -146,7 +146,7 @@ for program in iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do
   if "$program" -w 5 -D FORWARD -j ESSAIM-FORWARD; then "$program" -w 5 -F ESSAIM-FORWARD && "$program" -w 5 -X ESSAIM-FORWARD; fi 2>/dev/null || true
 done 2>/dev/null
 cgroups | while read -r folder; do find "$folder" -depth -type d -exec rmdir {} + 2>/dev/null || true; done
-hierarchies | while read -r root; do rmdir "$root/$cgroup/conmon" "$root/$cgroup" 2>/dev/null || true; done
+hierarchies | while read -r root; do rmdir "$root/$cgroup"/previews/stack-* "$root/$cgroup/previews" "$root/$cgroup"/stack-* "$root/$cgroup/conmon" "$root/$cgroup" 2>/dev/null || true; done
 
 # Each folder may be the mount point of a separate file system, which stays mounted.
 clear_folder() {

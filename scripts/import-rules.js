@@ -18,6 +18,8 @@ const SIBLINGS = {
       'shared/base',
       'shared/api-types',
       'shared/dockerfile',
+      'shared/causes',
+      'shared/eviction',
       'shared/ipam',
       'shared/service-spec/databases.ts',
       'runtime',

@@ -4522,6 +4522,10 @@ components:
         - replicas-missing
         - crash-loop
         - out-of-memory
+        - evicted
+        - memory-growth
+        - cpu-saturated
+        - out-of-pids
         - update-paused
         - job-failed
         - release-failed

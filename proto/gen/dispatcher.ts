@@ -114,6 +114,7 @@ export interface DispatcherFrame {
     | { readonly $case: "logSubscription"; readonly value: LogSubscription }
     | { readonly $case: "certificate"; readonly value: CertificateNotice }
     | { readonly $case: "measured"; readonly value: MeasuredServices }
+    | { readonly $case: "mayEvict"; readonly value: boolean }
     | undefined;
 }
 
@@ -1104,6 +1105,9 @@ export const DispatcherFrame = {
       case "measured":
         MeasuredServices.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
         break;
+      case "mayEvict":
+        writer.uint32(168).bool(message.frame.value);
+        break;
     }
     return writer;
   },
@@ -1171,6 +1175,13 @@ export const DispatcherFrame = {
 
           message.frame = { $case: "measured", value: MeasuredServices.decode(reader, reader.uint32()) };
           continue;
+        case 21:
+          if (tag !== 168) {
+            break;
+          }
+
+          message.frame = { $case: "mayEvict", value: reader.bool() };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1210,6 +1221,9 @@ export const DispatcherFrame = {
     }
     if (object.frame?.$case === "measured" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "measured", value: MeasuredServices.fromPartial(object.frame.value) };
+    }
+    if (object.frame?.$case === "mayEvict" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "mayEvict", value: object.frame.value };
     }
     return message;
   },

@@ -1422,6 +1422,7 @@ export interface StoredTaskCause {
   readonly holder?: string | undefined;
   readonly service?: string | undefined;
   readonly usedBytes?: number | undefined;
+  readonly reason?: string | undefined;
 }
 
 /** The addresses that a task or a node holds on one network. */
@@ -11647,6 +11648,7 @@ function createBaseStoredTaskCause(): StoredTaskCause {
     holder: undefined,
     service: undefined,
     usedBytes: undefined,
+    reason: undefined,
   };
 }
 
@@ -11672,6 +11674,9 @@ export const StoredTaskCause = {
     }
     if (message.usedBytes !== undefined) {
       writer.uint32(160).int64(message.usedBytes);
+    }
+    if (message.reason !== undefined) {
+      writer.uint32(170).string(message.reason);
     }
     return writer;
   },
@@ -11732,6 +11737,13 @@ export const StoredTaskCause = {
 
           message.usedBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11753,6 +11765,7 @@ export const StoredTaskCause = {
     message.holder = object.holder ?? undefined;
     message.service = object.service ?? undefined;
     message.usedBytes = object.usedBytes ?? undefined;
+    message.reason = object.reason ?? undefined;
     return message;
   },
 };

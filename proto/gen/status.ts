@@ -39,6 +39,23 @@ export interface NodeReport {
   readonly containers: readonly ContainerTrouble[];
   /** What the node has deleted within a day for lack of space, such as "the removed volume shop_db". */
   readonly lostPoints: readonly string[];
+  readonly strains: readonly Strain[];
+}
+
+/** Who exhausts a resource of the node. */
+export interface Strain {
+  /**
+   * "growth": the task's memory has grown by `amount` bytes within the duration.
+   * "eviction": the task was evicted because of the culprit.
+   * "stack-pids", "node-pids": no process ids are left, and the culprit has `amount` of them.
+   * "cpu": the node has been saturated for the duration, and the culprit uses `amount` CPUs.
+   */
+  readonly kind: string;
+  readonly taskId: string;
+  /** The name of a container. For "cpu", that of a service, or "" for everything outside services. */
+  readonly culprit: string;
+  readonly amount: number;
+  readonly durationMs: number;
 }
 
 export interface ContainerTrouble {
@@ -274,6 +291,7 @@ function createBaseNodeReport(): NodeReport {
     strays: [],
     containers: [],
     lostPoints: [],
+    strains: [],
   };
 }
 
@@ -311,6 +329,9 @@ export const NodeReport = {
     }
     for (const v of message.lostPoints) {
       writer.uint32(722).string(v!);
+    }
+    for (const v of message.strains) {
+      Strain.encode(v!, writer.uint32(514).fork()).ldelim();
     }
     return writer;
   },
@@ -399,6 +420,13 @@ export const NodeReport = {
 
           message.lostPoints.push(reader.string());
           continue;
+        case 64:
+          if (tag !== 514) {
+            break;
+          }
+
+          message.strains.push(Strain.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -424,6 +452,96 @@ export const NodeReport = {
     message.strays = object.strays?.map((e) => StrayReport.fromPartial(e)) || [];
     message.containers = object.containers?.map((e) => ContainerTrouble.fromPartial(e)) || [];
     message.lostPoints = object.lostPoints?.map((e) => e) || [];
+    message.strains = object.strains?.map((e) => Strain.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseStrain(): Strain {
+  return { kind: "", taskId: "", culprit: "", amount: 0, durationMs: 0 };
+}
+
+export const Strain = {
+  encode(message: Strain, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.kind !== "") {
+      writer.uint32(10).string(message.kind);
+    }
+    if (message.taskId !== "") {
+      writer.uint32(18).string(message.taskId);
+    }
+    if (message.culprit !== "") {
+      writer.uint32(26).string(message.culprit);
+    }
+    if (message.amount !== 0) {
+      writer.uint32(33).double(message.amount);
+    }
+    if (message.durationMs !== 0) {
+      writer.uint32(41).double(message.durationMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Strain {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStrain() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.kind = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.culprit = reader.string();
+          continue;
+        case 4:
+          if (tag !== 33) {
+            break;
+          }
+
+          message.amount = reader.double();
+          continue;
+        case 5:
+          if (tag !== 41) {
+            break;
+          }
+
+          message.durationMs = reader.double();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Strain>): Strain {
+    return Strain.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Strain>): Strain {
+    const message = createBaseStrain() as any;
+    message.kind = object.kind ?? "";
+    message.taskId = object.taskId ?? "";
+    message.culprit = object.culprit ?? "";
+    message.amount = object.amount ?? 0;
+    message.durationMs = object.durationMs ?? 0;
     return message;
   },
 };

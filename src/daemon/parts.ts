@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createBuilder } from '../engine/build/index.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
-import { httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
+import { evictionSetting, httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
 import { NodeConditions } from './conditions/node-conditions.ts'
 import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
@@ -165,6 +165,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const status: NodePart = createStatusPart(basics, {
     ...parts,
     places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
+    strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains()],
     lostPoints: () => points.space.listLosses(),
     faults: () => collectWarnings(features.filter((part) => part !== status)),
     networkProblems: () => agent.worker?.networkProblems() ?? [],
@@ -197,6 +198,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     createMachinesPart(basics, parts),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy, usage.samples) },
+    { workerFeature: evictionSetting(engine) },
     { workerFeature: httpRoutes(proxy) },
     { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
     { stop: () => parts.globalNetworks.stop() },

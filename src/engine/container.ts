@@ -19,6 +19,10 @@ export class Container {
   memoryFiles: readonly MemoryFile[] = []
   /** See `CreateOptions.secretEnv`. */
   secretEnv: readonly string[] = []
+  /** See `CreateOptions.isBuild`. */
+  isBuild = false
+  /** The `oom_score_adj` that this process has last given to the container's processes. */
+  oomScoreAdj: number | undefined
   removing = false
   /** Number of `docker cp` requests that use the stopped container's files. The files stay mounted while any does. */
   views = 0

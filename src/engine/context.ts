@@ -36,8 +36,12 @@ export function logPath(context: EngineContext, id: string): string {
   return join(context.records.folder(id), 'container.log')
 }
 
+/** Returns the cgroup whose limits apply to all containers together. */
+export const parentCgroup = ({ options }: EngineContext): string =>
+  join('/', options.cgroupParent || DEFAULT_CGROUP_PARENT)
+
 export function cgroupOf(context: EngineContext, container: Container): string {
-  const parent = container.facts.hostConfig.CgroupParent || context.options.cgroupParent || DEFAULT_CGROUP_PARENT
+  const parent = container.facts.hostConfig.CgroupParent || parentCgroup(context)
   return join('/', parent, container.id)
 }
 

@@ -18,6 +18,7 @@ import type {
   FilesystemChange,
 } from '../shared/api-types/containers.ts'
 import type { EngineEvent } from '../shared/api-types/events.ts'
+import type { TaskEviction } from '../shared/causes/task-codes.ts'
 import type { ContainerUsage } from '../shared/base/resource-counters.ts'
 import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
@@ -132,6 +133,8 @@ export interface TaskExtras {
   readonly addresses: ReadonlyMap<string, string>
   /** The task may start beside another server on the same database. Unlike the label, this allows nothing to others. */
   readonly sharesDatabase?: boolean | undefined
+  /** Set if the tasks of its stack share a limit of process ids. A preview also gets less CPU. */
+  readonly confinement?: 'stack' | 'preview' | undefined
 }
 
 /** A secret or config, which is mounted as a file in memory. It is never written to a disk. */
@@ -163,6 +166,8 @@ export interface CreateOptions {
    * Its files are not synced until `keep` turns it into a normal container. It gets none of its image's volumes.
    */
   readonly temporary?: boolean
+  /** It runs a step of a build, so it is evicted first when memory runs out. */
+  readonly isBuild?: boolean
   /**
    * The stack whose user namespace the container joins, unless the node has a `userNamespaceProblem`. The binds of a
    * temporary container then get the stack's owners, so they must not be folders of the host.
@@ -174,6 +179,16 @@ export interface CreateOptions {
 export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'> & {
   /** The kind of database server that the last start has recognised. */
   readonly database?: string | undefined
+  readonly eviction?: TaskEviction | undefined
+}
+
+/** See `Strain` in proto/status.proto. */
+export interface ContainerStrain {
+  readonly kind: 'growth' | 'eviction' | 'stack-pids' | 'node-pids'
+  readonly taskId: string
+  readonly culprit?: string
+  readonly amount?: number
+  readonly durationMs?: number
 }
 
 /** What is needed to run containers that the engine does not manage, such as those of plugins. */
@@ -247,6 +262,8 @@ export interface ContainerControl {
   wait(reference: string, condition: WaitCondition, signal: AbortSignal): Promise<WaitResult>
   /** Sends the event `oom` for each running container that has lost a process for lack of memory, once in each run. */
   noticeMemoryKills(): void
+  /** Sets whether tasks and builds are evicted when memory runs out. This lasts until the machine restarts. */
+  allowEvictions(isAllowed: boolean): void
   /**
    * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health checks
    * and `exec` wait. The containers resume after `limitMs`, also if the daemon hangs, and at once if it is killed. `work`
@@ -275,6 +292,8 @@ export interface ContainerQueries {
   stats(reference: string): Promise<ContainerStats>
   /** Measures the running containers. Only the metrics may call this, because each call resets the peaks. */
   measure(): Promise<ContainerUsage>
+  /** Returns the containers that exhaust the node's memory or process ids. */
+  listStrains(): readonly ContainerStrain[]
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void
   /** Returns the running and stopped containers that were created from the image. */

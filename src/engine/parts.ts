@@ -9,6 +9,7 @@ import { Ending } from './lifecycle/ending.ts'
 import { Eraser } from './lifecycle/eraser.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { Lifecycle } from './lifecycle/lifecycle.ts'
+import { MemoryWatch } from './memory/watch.ts'
 import { findLink } from './network/links.ts'
 
 export interface EngineParts {
@@ -19,6 +20,7 @@ export interface EngineParts {
   readonly eraser: Eraser
   readonly lifecycle: Lifecycle
   readonly ending: Ending
+  readonly memory: MemoryWatch
   /** Finds a container by its id, a prefix of it, its name or a link. @throws not-found */
   readonly get: (reference: string) => Container
 }
@@ -34,9 +36,10 @@ export function createEngineParts(options: EngineOptions): EngineParts {
   health.runner = (container, command, limit, signal) => execs.probe(container, command, limit, signal)
   const forwarding = new LogForwarding(context)
   const eraser = new Eraser(context, execs, forwarding)
-  const lifecycle = new Lifecycle(context, { execs, health, forwarding, eraser })
+  const memory = new MemoryWatch(context, (container): void => ending.evict(container))
+  const lifecycle = new Lifecycle(context, { execs, health, forwarding, eraser, memory })
   const ending = new Ending(context, lifecycle, eraser)
   const get = (reference: string): Container =>
     findLink(context.directory, reference)?.target ?? context.directory.get(reference)
-  return { context, execs, health, forwarding, eraser, lifecycle, ending, get }
+  return { context, execs, health, forwarding, eraser, lifecycle, ending, memory, get }
 }

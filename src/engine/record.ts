@@ -19,6 +19,7 @@ import { ignoreErrno, messageOf, systemErrorCode, unlessMalformed } from '../sha
 import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../shared/api-types/containers.ts'
 import type { OciDescriptor } from '../shared/api-types/images.ts'
+import type { TaskEviction } from '../shared/causes/task-codes.ts'
 import type { Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRanges } from '../runtime/userns/index.ts'
@@ -94,6 +95,8 @@ export interface ContainerProgress {
   exitCode: number
   error: string
   oomKilled: boolean
+  /** Set if the node has killed this run for lack of memory. */
+  eviction?: TaskEviction
   /** Nanoseconds since the epoch, as a decimal number. '' for never. */
   startedNs: string
   finishedNs: string

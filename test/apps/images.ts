@@ -16,6 +16,7 @@ export type AppImage =
   | 'postgres-next'
   | 'mariadb'
   | 'wordpress'
+  | 'php-fpm'
   | 'django'
   | 'etcd'
   | 'redis'

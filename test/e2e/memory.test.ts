@@ -1,6 +1,7 @@
-/** One greedy task does not take its node down, and users learn why a task was killed. */
+/** One greedy task does not take its node down, and users learn why a task was killed. Evictions are turned off. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import { shell } from '../kit/backup-cluster.ts'
 import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { memoryForContainers } from '../kit/greedy.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
@@ -14,6 +15,7 @@ before(async () => {
   cluster = await TestCluster.start({ name: 'e2mem', hosts: ['m1'], flags: memoryForContainers(200) })
   m1 = cluster.host('m1')
   await cluster.formSwarm(['m1'])
+  await shell(m1, 'essaim swarm update --pressure-relief=false')
   await cluster.importDemoImage(IMAGE)
 })
 after(async () => cluster[Symbol.asyncDispose]())

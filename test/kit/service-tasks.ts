@@ -8,6 +8,7 @@ export interface ListedTask {
   readonly DesiredState: string
   readonly Status: {
     readonly State: string
+    readonly Err?: string
     readonly Timestamp: string
     readonly ContainerStatus?: { readonly ContainerID: string; readonly PID: number; readonly ExitCode: number }
   }

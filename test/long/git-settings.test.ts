@@ -138,7 +138,7 @@ volumes: { data: }`
   assert.doesNotMatch(text, /nightly|essaim\.schedule/)
   assert.match(text, /"VolumeOptions":\{[^}]*"essaim\.backup":"false"/)
   const scoreOf = (name: string) => scene.run(`docker exec $(docker ps -qf name=${name}) cat /proc/1/oom_score_adj`)
-  assert.deepEqual([await scoreOf(`${Stack}_web`), await scoreOf('shop_web')], ['1000', '0'])
+  assert.deepEqual([await scoreOf(`${Stack}_web`), (await scoreOf('shop_web')) === '1000'], ['1000', false])
 })
 
 test("a broken preview is no problem of the cluster, takes no host of production, and names its stack's grants", async () => {

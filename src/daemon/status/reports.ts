@@ -1,5 +1,5 @@
 /** Collects what only the nodes themselves know: their free space, faults, and the traffic of their routes. */
-import type { NodeReport, StrayReport } from '../../../proto/gen/status.ts'
+import type { NodeReport, Strain, StrayReport } from '../../../proto/gen/status.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
@@ -16,6 +16,7 @@ export interface ReportSources {
   faults(): Promise<readonly string[]>
   /** See `NodeReport.lostPoints`. */
   lostPoints(): readonly string[]
+  strains(): readonly Partial<Strain>[]
 }
 
 export async function createReport(sources: ReportSources, ends: ContainerEnds) {
@@ -34,6 +35,7 @@ export async function createReport(sources: ReportSources, ends: ContainerEnds) 
     strays,
     containers,
     warnings,
+    strains: sources.strains(),
     lostPoints: sources.lostPoints(),
     proxyProblem: Problem,
     routes: toRouteReports(Routes),

@@ -1,5 +1,5 @@
 /** Connects the recorder of metrics with the engine, the agent, the proxy and the API. */
-import { totalmem } from 'node:os'
+import { cpus, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
@@ -39,7 +39,7 @@ export interface UsagePart extends NodePart {
 export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
   const { control, peers, proxy } = needs
   let agent: FeatureContext | undefined
-  const samples = new NodeSamples()
+  const samples = new NodeSamples(cpus().length)
   const recorder = createRecorder(basics, needs, samples, () => agent?.tasks.runners() ?? [])
   proxy.onRequest(({ id: name, source, targets }, request) => {
     const owner = (targets.length === 1 ? targets[0] : undefined) ?? source

@@ -1,5 +1,6 @@
 /** Executes one RUN instruction in a container of the current image. The container's changes become the next layer. */
 import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
+import { formatEviction } from '../../shared/causes/task-sentences.ts'
 import type { HostConfig, Mount } from '../../shared/api-types/containers.ts'
 import type { ContainerEngine, MemoryFile } from '../contract.ts'
 import type { BuildReporter } from './reporter.ts'
@@ -48,7 +49,7 @@ function chargeMemoryFiles({ container, memoryFiles }: RunRequest): Partial<Host
 
 /**
  * Runs the command, and calls `commit` with the id of the ended container.
- * @throws failed-precondition `command-failed`, with `exitCode`; resource-exhausted `secrets-too-large`; errors of the engine
+ * @throws failed-precondition `command-failed`, with `exitCode`; resource-exhausted `secrets-too-large`, `build-evicted`; errors of the engine
  */
 export async function runCommand<T>(
   parts: RunParts,
@@ -58,6 +59,7 @@ export async function runCommand<T>(
   const { engine, reporter, signal } = parts
   const { id, warnings } = await engine.create({
     temporary: true,
+    isBuild: true,
     memoryFiles: request.memoryFiles,
     secretEnv: request.secretEnv,
     userNamespace: request.userNamespace,
@@ -102,7 +104,10 @@ async function runToEnd({ engine, reporter, signal }: RunParts, id: string, comm
     }
     const { exitCode } = await engine.wait(id, 'not-running', signal)
     signal.throwIfAborted()
-    if (exitCode !== 0) throw commandFailed(command, exitCode)
+    if (exitCode === 0) return
+    const { eviction } = await engine.inspectBriefly(id)
+    if (eviction) throw resourceExhausted('build-evicted', `the build was ${formatEviction(eviction)}`)
+    throw commandFailed(command, exitCode)
   } finally {
     streams.close()
   }

@@ -29,6 +29,7 @@ import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from 
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
 import { securityOptions } from '../lifecycle/spec-input.ts'
+import { planStackCgroup } from '../stack-cgroups.ts'
 import { grantNamespace } from '../user-namespaces.ts'
 import { validateAppArmor, validateContainer, validateProcessors, validateRemapped } from './validate.ts'
 import { abandonVolumes, adoptVolumes } from '../files/volumes.ts'
@@ -238,7 +239,10 @@ async function build(
         path: complete.path,
         args: complete.args,
         config: { ...complete.config, ...hostNamesOf(context, complete) },
-        hostConfig: complete.hostConfig,
+        hostConfig: {
+          ...complete.hostConfig,
+          CgroupParent: planStackCgroup(context, options.task) ?? complete.hostConfig.CgroupParent,
+        },
         ...(options.blocked && { blocked: options.blocked }),
         endpoints: complete.endpoints,
         mounts,
@@ -260,6 +264,7 @@ async function build(
     }
     const container = new Container(record)
     container.memoryFiles = options.memoryFiles ?? []
+    container.isBuild = options.isBuild ?? false
     container.secretEnv = options.secretEnv ?? []
     checkLinks(context, container)
     await records.create(record, { durable: mustBeDurable(record) })

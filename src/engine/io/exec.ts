@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { conflict, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
-import { OomScores } from '../lifecycle/oom-scores.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../shared/api-types/containers.ts'
 import {
   giveStreams,
@@ -255,8 +254,7 @@ export class ExecTable {
       capabilities: processCapabilities(planCapabilities(requested, this.#context.kernel.capabilities), user.uid),
       rlimits: spec.process.rlimits ?? [],
       noNewPrivileges: spec.process.noNewPrivileges ?? false,
-      // The container may have started before any had a reservation.
-      oomScoreAdj: Math.max(spec.process.oomScoreAdj ?? 0, new OomScores(this.#context).plan(container)),
+      oomScoreAdj: container.oomScoreAdj ?? spec.process.oomScoreAdj ?? 0,
       ...(spec.process.apparmorProfile === undefined ? {} : { apparmorProfile: spec.process.apparmorProfile }),
     }
   }

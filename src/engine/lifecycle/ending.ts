@@ -147,6 +147,12 @@ export class Ending {
       await sleep(clock, LOADING_POLL_MS)
   }
 
+  /** Kills a container without waiting for its queue, because the node's memory is running out. */
+  evict(container: Container): void {
+    this.#send(container, signalNumber('SIGKILL'))
+    this.#context.events.container(container, 'kill', { signal: '9' })
+  }
+
   #send(container: Container, signal: number): void {
     const { process: identity } = container.progress
     if (!identity || !isAlive(identity)) return

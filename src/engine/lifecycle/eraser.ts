@@ -8,6 +8,7 @@ import { releaseVolumes } from '../files/volumes.ts'
 import type { ExecTable } from '../io/exec.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import { offerLog } from '../io/output.ts'
+import { removeStackCgroups } from '../stack-cgroups.ts'
 
 export class Eraser {
   readonly #context: EngineContext
@@ -60,6 +61,7 @@ export class Eraser {
     await offerLog(this.#context, container)
     await records.remove(container.id)
     directory.remove(container)
+    removeStackCgroups(this.#context, container)
     container.hub.finish()
     events.container(container, 'destroy')
     container.removed({ exitCode: container.progress.exitCode })

@@ -19,12 +19,13 @@ import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { memoryMounts, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
+import type { MemoryWatch } from '../memory/watch.ts'
+import { limitStackCgroups } from '../stack-cgroups.ts'
 import { adaptMount, adaptSysctls, openMapping, type ContainerMapping } from '../user-namespaces.ts'
 import { DatabaseGuard } from './databases.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { makeWorkingFolder, prepareNetwork, prepareRun } from './preparation.ts'
-import { OomScores } from './oom-scores.ts'
 import { withSecretEnv } from './secret-env.ts'
 import { specInput, type Prepared } from './spec-input.ts'
 import pLimit, { type LimitFunction } from 'p-limit'
@@ -34,20 +35,27 @@ const ROOT = { uid: 0, gid: 0 }
 /** After this time, a launch no longer counts towards the launch limit. It normally takes about 20 ms. */
 const LAUNCH_SLOT_MS = 5_000
 
+interface LauncherComponents {
+  readonly health: HealthMonitor
+  readonly forwarding: LogForwarding
+  readonly databases: DatabaseGuard
+  readonly memory: MemoryWatch
+}
+
 export class ContainerLauncher {
   readonly #context: EngineContext
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding
   readonly #databases: DatabaseGuard
-  readonly #oomScores: OomScores
+  readonly #memory: MemoryWatch
   readonly #launches: LimitFunction
 
-  constructor(context: EngineContext, health: HealthMonitor, forwarding: LogForwarding, databases: DatabaseGuard) {
+  constructor(context: EngineContext, { health, forwarding, databases, memory }: LauncherComponents) {
     this.#context = context
     this.#health = health
     this.#forwarding = forwarding
     this.#databases = databases
-    this.#oomScores = new OomScores(context)
+    this.#memory = memory
     this.#launches = pLimit(context.options.launchLimit ?? DEFAULT_LAUNCH_LIMIT)
   }
 
@@ -91,7 +99,9 @@ export class ContainerLauncher {
       runtime.create(this.#createRequest(container, bundle, spec)),
     )
     if (remapping) giveStreams(monitorPid, remapping.owner(spec.process.user))
-    this.#oomScores.settle(container)
+    limitStackCgroups(this.#context, container)
+    container.oomScoreAdj = spec.process.oomScoreAdj
+    this.#memory.begin(container)
     const identity = identify(pid)
     const monitor = identify(monitorPid)
     if (container.hub.wanted) container.hub.connect(bundle)
@@ -153,7 +163,7 @@ export class ContainerLauncher {
 
   async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
     const { devices, logger } = this.#context.options
-    const oomScoreAdj = this.#oomScores.plan(container)
+    const oomScoreAdj = this.#memory.planScore(container)
     const input = specInput(container, prepared)
     const sysctls = adaptSysctls(this.#context, container, input.sysctls)
     const { spec, warnings } = buildSpec({ ...input, sysctls, oomScoreAdj }, this.#context.kernel)

@@ -9,6 +9,7 @@ import type { Container } from '../container.ts'
 import { nowNs, timed, type EngineContext } from '../context.ts'
 import type { ExecTable } from '../io/exec.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
+import type { MemoryWatch } from '../memory/watch.ts'
 import type { ContainerProgress } from '../record.ts'
 import { DatabaseGuard } from './databases.ts'
 import type { Eraser } from './eraser.ts'
@@ -24,6 +25,7 @@ interface LifecycleComponents {
   readonly health: HealthMonitor
   readonly forwarding: LogForwarding
   readonly eraser: Eraser
+  readonly memory: MemoryWatch
 }
 
 export class Lifecycle {
@@ -32,17 +34,19 @@ export class Lifecycle {
   readonly #execs: ExecTable
   readonly #health: HealthMonitor
   readonly #eraser: Eraser
+  readonly #memory: MemoryWatch
   readonly #launcher: ContainerLauncher
   readonly #databases: DatabaseGuard
 
-  constructor(context: EngineContext, { execs, health, forwarding, eraser }: LifecycleComponents) {
+  constructor(context: EngineContext, { execs, health, forwarding, eraser, memory }: LifecycleComponents) {
     this.restarts = new RestartPolicies(context, (container) => this.start(container))
     this.#context = context
     this.#execs = execs
     this.#health = health
     this.#eraser = eraser
+    this.#memory = memory
     this.#databases = new DatabaseGuard(context)
-    this.#launcher = new ContainerLauncher(context, health, forwarding, this.#databases)
+    this.#launcher = new ContainerLauncher(context, { health, forwarding, memory, databases: this.#databases })
   }
 
   /**
@@ -74,6 +78,7 @@ export class Lifecycle {
     progress.oomKilled = false
     progress.error = ''
     delete progress.health
+    delete progress.eviction
     try {
       await timed(this.#context, 'start', () => this.#launcher.launch(container))
     } catch (error) {
@@ -88,6 +93,7 @@ export class Lifecycle {
     progress.status = progress.startedNs === '' ? 'created' : 'exited'
     progress.exitCode = exitCodeOfFailure(error.message)
     progress.error = error.message
+    this.#memory.end(container)
     forgetProcesses(progress)
     await this.release(container)
     this.#context.records.note(container.record)
@@ -125,6 +131,7 @@ export class Lifecycle {
     progress.paused = false
     progress.finishedNs = String(nowNs(this.#context))
     noteOutOfMemory(this.#context, container)
+    this.#memory.end(container)
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')
     const decision = this.restarts.decide(container, ranMs)

@@ -8,7 +8,7 @@ import { removeLink } from '../network/links.ts'
 import type { EngineParts } from '../parts.ts'
 import { prune } from '../queries/listing.ts'
 
-export function createContainerControl({ context, lifecycle, ending, get }: EngineParts): ContainerControl {
+export function createContainerControl({ context, lifecycle, ending, memory, get }: EngineParts): ContainerControl {
   return {
     startContainer: (reference) => changeDurably(context, get(reference), (container) => lifecycle.start(container)),
     stopContainer: async (reference, options) =>
@@ -20,6 +20,7 @@ export function createContainerControl({ context, lifecycle, ending, get }: Engi
     pause: async (reference) => pause(context, get(reference)),
     unpause: async (reference) => unpause(context, get(reference)),
     wait: (reference, condition, signal) => get(reference).wait(condition, signal),
+    allowEvictions: (isAllowed) => memory.allowEvictions(isAllowed),
     noticeMemoryKills: () => noticeMemoryKills(context),
 
     async whileFrozen(ids, limitMs, work) {

@@ -3,8 +3,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin, type Timer } from '../../shared/base/clock.ts'
 import type { FolderMapping } from '../../runtime/userns/index.ts'
-import { DEFAULT_CGROUP_PARENT } from '../components.ts'
-import type { EngineContext } from '../context.ts'
+import { parentCgroup, type EngineContext } from '../context.ts'
 import type { EngineProcess } from '../contract.ts'
 import { LogRotation } from '../io/output.ts'
 import { EndWatch } from '../lifecycle/end-watch.ts'
@@ -22,7 +21,7 @@ const CHECK_PERIOD_MS = 2_000
 const SETTLE_TIMEOUT_MS = 3_000
 
 export function createEngineProcess(parts: EngineParts): EngineProcess {
-  const { context, health, forwarding, ending } = parts
+  const { context, health, forwarding, ending, memory } = parts
   let isStarted = false
   let sandboxMapping: FolderMapping | undefined
   let checks: Timer | undefined
@@ -33,7 +32,7 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
         runtimes: runtimes.map((each) => each.withStateIn(stateRoot)),
         defaultRuntime: runtime(options.defaultRuntime ?? 'crun').withStateIn(stateRoot),
         features: kernel,
-        cgroupParent: join('/', options.cgroupParent ?? DEFAULT_CGROUP_PARENT),
+        cgroupParent: parentCgroup(context),
       }
     },
 
@@ -49,6 +48,7 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
       const reserve = new MemoryReserve(context)
       void reserve.apply()
       await recover(parts)
+      memory.start()
       context.exits.start()
       checks = startChecks(parts, reserve)
     },
@@ -57,6 +57,7 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
       if (!isStarted) return
       isStarted = false
       checks?.clear()
+      memory.stop()
       health.stop()
       context.exits.stop()
       await settle(context)

@@ -8,14 +8,16 @@ import { readStats, readUsage } from '../queries/counters.ts'
 import { briefInspect, inspectContainer } from '../queries/inspect.ts'
 import { Listing } from '../queries/listing.ts'
 import { listProcesses } from '../queries/top.ts'
+import { listProcessStrains } from '../stack-cgroups.ts'
 
-export function createContainerQueries({ context, execs, health, get }: EngineParts): ContainerQueries {
+export function createContainerQueries({ context, execs, health, memory, get }: EngineParts): ContainerQueries {
   const listing = new Listing(context)
   return {
     list: async (options) => listing.list(options),
     inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(get(reference))),
     stats: async (reference) => readStats(context, get(reference)),
-    measure: () => readUsage(context),
+    measure: () => readUsage(context, memory),
+    listStrains: () => [...listProcessStrains(context), ...memory.listStrains()],
     events: (listener) => context.events.subscribe(listener),
     imageUsers: (imageId) => listImageUsers(context, imageId),
     probeCounts: () => health.counts,

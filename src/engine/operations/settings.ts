@@ -25,6 +25,7 @@ export function createContainerSettings({ context, get }: EngineParts): Containe
       await container.queue.run(async () => {
         await context.options.snapshots.sync()
         delete container.facts.temporary
+        container.isBuild = false
         context.records.save(container.record)
         await context.records.sync(container.id)
       })

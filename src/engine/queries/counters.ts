@@ -13,38 +13,32 @@ import {
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, nowNs, type EngineContext } from '../context.ts'
+import type { MemoryWatch } from '../memory/watch.ts'
 import { networkKind } from '../network/networks.ts'
 
 /** Reads block, so other work gets a turn after this many containers. */
 const CONTAINERS_PER_TURN = 20
 
-export async function readUsage(context: EngineContext): Promise<ContainerUsage> {
+/** Measures the running containers. The memory watch gets the same readings. */
+export async function readUsage(context: EngineContext, memory: MemoryWatch): Promise<ContainerUsage> {
   const { cgroups, directory, options } = context
   const containers = new Map<string, ResourceCounters>()
-  const taskMemory = new Map<string, { memoryBytes: number; peakMemoryBytes: number }>()
   let hostBytes = machineMemory(cgroups) - freeMemory(cgroups)
   let plainBytes = 0
-  for (const [index, container] of directory
-    .all()
-    .filter(({ running }) => running)
-    .entries()) {
+  const running = directory.all().filter((container) => container.running)
+  for (const [index, container] of running.entries()) {
     if (index % CONTAINERS_PER_TURN === CONTAINERS_PER_TURN - 1) await setImmediate()
     const { task, temporary } = container.facts
     const cgroup = cgroupOf(context, container)
     const counters = task && readCounters(cgroups, cgroup, networkPidOf(container))
-    const { residentBytes, swappedBytes } = counters ?? readHeldMemory(cgroups, cgroup)
-    const memoryBytes = residentBytes + swappedBytes
-    hostBytes -= residentBytes
-    if (task === undefined && temporary !== true) plainBytes += memoryBytes
-    if (task === undefined || counters === undefined) continue
-    containers.set(task.taskId, counters)
-    taskMemory.set(task.taskId, { memoryBytes, peakMemoryBytes: memoryBytes })
+    const held = counters ?? readHeldMemory(cgroups, cgroup)
+    memory.add(container, held)
+    hostBytes -= held.residentBytes
+    if (counters) containers.set(task.taskId, counters)
+    if (task === undefined && temporary !== true) plainBytes += held.residentBytes + held.swappedBytes
   }
-  return {
-    containers,
-    taskMemory,
-    otherMemoryBytes: plainBytes + Math.max(0, hostBytes - (options.reservedMemoryBytes ?? 0)),
-  }
+  const otherMemoryBytes = plainBytes + Math.max(0, hostBytes - (options.reservedMemoryBytes ?? 0))
+  return { containers, taskMemory: memory.takeTaskMemory(), otherMemoryBytes }
 }
 
 export async function readStats(context: EngineContext, container: Container): Promise<ContainerStats> {

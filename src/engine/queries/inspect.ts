@@ -72,7 +72,7 @@ function mountPoints(container: Container): readonly MountPoint[] {
 export function briefInspect(container: Container): BriefInspect {
   const { id, facts, progress } = container
   const database = progress.database ? findKeptDatabase(progress.database) : undefined
-  return { Id: id, State: toState(container), Config: facts.config, database }
+  return { Id: id, State: toState(container), Config: facts.config, database, eviction: progress.eviction }
 }
 
 export function inspectContainer(

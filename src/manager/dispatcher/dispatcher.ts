@@ -26,6 +26,7 @@ import {
 import { requireSupported } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { parseConditions } from '../../shared/causes/conditions.ts'
+import { mayRelievePressure } from '../service-state.ts'
 import type { Commit } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
@@ -80,6 +81,7 @@ class ManagerDispatcher implements Dispatcher {
   readonly logs = new SessionLogHub()
   readonly programmed: ProgrammedTracker
   readonly usage: UsageTable
+  #mayEvict = false
   readonly #measured = new MeasuredSet()
   readonly #components: DispatcherComponents
   readonly #options: Resolved
@@ -138,6 +140,7 @@ class ManagerDispatcher implements Dispatcher {
     )
     this.#managers = store.view((view) => managerList(view))
     store.view((view) => this.#measured.load(view))
+    this.#refreshEvictions()
     this.#timings = this.#timingsNow()
     this.#unsubscribe = [
       store.onCommit((commit) => this.#committed(commit)),
@@ -194,12 +197,20 @@ class ManagerDispatcher implements Dispatcher {
         if (change.type !== 'update') this.#retime()
       } else if (change.kind === 'cluster' && change.type !== 'remove') {
         this.#retime()
+        this.#refreshEvictions()
         if (change.type === 'update')
           this.#clusterCommitted(change.object as Cluster, change.previous as Cluster | undefined)
       }
     }
     // Sessions without changes have applied everything up to this commit, and the leader may be waiting for this index.
     if (this.#sessions.size > 0) this.#outbox.programmedChanged()
+  }
+
+  #refreshEvictions(): void {
+    const value = this.#components.store.view(mayRelievePressure)
+    if (value === this.#mayEvict) return
+    this.#mayEvict = value
+    for (const session of this.#sessions.values()) session.send({ $case: 'mayEvict', value })
   }
 
   #nodeCommitted(node: Node, previous: Node | undefined, gone: boolean): void {
@@ -331,6 +342,7 @@ class ManagerDispatcher implements Dispatcher {
     })
     const measured = this.#measured.message
     if (measured.serviceIds.length > 0) session.send({ $case: 'measured', value: measured })
+    session.send({ $case: 'mayEvict', value: this.#mayEvict })
     this.#outbox.opened(session)
     this.logs.opened(nodeId, session.channel.send)
     logger.debug({ nodeId, sessionId: session.id }, 'agent session opened')

@@ -2,7 +2,13 @@
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { findTaskError, formatTaskError, toPublicError, isQuoting } from '../../shared/causes/task-sentences.ts'
+import {
+  findTaskError,
+  formatEvictionReason,
+  formatTaskError,
+  toPublicError,
+  isQuoting,
+} from '../../shared/causes/task-sentences.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { shorten } from './changes.ts'
 
@@ -47,6 +53,12 @@ function describeEnd(task: Task): HistoryEvent {
   // Its status and its last lines say nothing about a power cut.
   if (error?.cause.code === 'node-down')
     return { Kind: 'node', Level: 'error', Text: `${subject} ended, because its machine lost power or was restarted` }
+  if (error?.cause.code === 'evicted')
+    return {
+      Kind: 'failure',
+      Level: 'error',
+      Text: `${subject} was evicted, because ${formatEvictionReason(error.cause)}`,
+    }
   const verb = state === TaskState.FAILED ? 'failed' : 'could not start'
   const Text = `${subject} ${verb}: ${error ? formatTaskError(toPublicError(error)) : message}`
   const quote = error && isQuoting(error.cause) && { Quote: shorten(error.error, MAX_QUOTE_LENGTH) }

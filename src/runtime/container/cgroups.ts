@@ -207,6 +207,11 @@ export class Cgroups {
     return this.freezing(cgroup) !== 'none'
   }
 
+  /** Removes the cgroup from every hierarchy in which it has no processes. */
+  removeIfEmpty(cgroup: string): void {
+    for (const { mountPoint } of this.#hierarchies) removeTree(join(mountPoint, cgroup))
+  }
+
   /**
    * Kills all processes in the cgroup and removes it from every hierarchy. An empty cgroup is removed at once. A killed
    * process keeps its cgroup until the kernel has cleaned it up, so this retries.

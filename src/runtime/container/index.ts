@@ -24,6 +24,7 @@ export { OciRuntime, type CreatedProcess, type CreateRequest } from './oci-runti
 export { signalNumber } from './signals.ts'
 export { freeMemory, idleSample, readCounters, readHeldMemory, readMemoryUse, sample } from './stats.ts'
 export { StreamHub, type Subscription } from './stream-hub.ts'
-export { limitMemory, machineMemory, outOfMemoryCause } from './memory.ts'
+export { readMemoryPeak, readMemoryRoom } from './memory-room.ts'
+export { countOomKills, limitMemory, machineMemory, outOfMemoryCause } from './memory.ts'
 export { killProbe } from './probe-kill.ts'
 export { killQuietly } from './children.ts'

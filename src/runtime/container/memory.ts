@@ -8,8 +8,14 @@ const MIB = 2 ** 20
 
 /** Returns the machine's memory in bytes. If the machine is itself a container, as in LXC, its limit counts. */
 export function machineMemory(cgroups = Cgroups.read()): number {
-  const limit = cgroups.read('memory', '/', cgroups.version === 2 ? 'memory.max' : 'memory.limit_in_bytes')
-  return Math.min(totalmem(), Number(limit) || Infinity)
+  return Math.min(totalmem(), readMemoryLimit(cgroups, '/'))
+}
+
+/** Returns a cgroup's own limit in bytes. Without one, the result is more than any machine has. */
+export function readMemoryLimit(cgroups: Cgroups, cgroup: string): number {
+  return (
+    Number(cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.max' : 'memory.limit_in_bytes')) || Infinity
+  )
 }
 
 /**
@@ -50,13 +56,20 @@ export async function limitMemory(cgroups: Cgroups, cgroup: string, limitBytes: 
   return true
 }
 
+const readEvents = (cgroups: Cgroups, cgroup: string): string | undefined =>
+  cgroups.read('memory', cgroup, cgroups.version === 2 ? 'memory.events' : 'memory.oom_control')
+
+/** Returns how many processes of the cgroup the kernel has killed for lack of memory. */
+export const countOomKills = (cgroups: Cgroups, cgroup: string): number =>
+  counter(readEvents(cgroups, cgroup), 'oom_kill')
+
 /**
  * Returns whose memory ran out if the kernel has killed a process of the cgroup: its `own`, or that of the `node`.
  * Returns undefined if the cgroup is gone.
  */
 export function outOfMemoryCause(cgroups: Cgroups, cgroup: string): 'none' | 'own' | 'node' | undefined {
   const read = (file: string): string | undefined => cgroups.read('memory', cgroup, file)
-  const events = read(cgroups.version === 2 ? 'memory.events' : 'memory.oom_control')
+  const events = readEvents(cgroups, cgroup)
   if (events === undefined) return undefined
   if (counter(events, 'oom_kill') === 0) return 'none'
   // Version 1 does not count how often the limit was the cause. The last pages of a limit may stay unused.

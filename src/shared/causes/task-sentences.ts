@@ -1,5 +1,6 @@
 /** Says in plain words why a task has failed or waits. */
 import { NODE_OUT_OF_MEMORY } from '../base/node-down.ts'
+import type { EvictionReason, TaskEviction } from './task-codes.ts'
 import { type TaskCause, type TaskError, findTaskCause, lackedMemory, type StatusWithError } from './tasks.ts'
 
 /** A shell reports a signal as 128 plus its number. */
@@ -82,6 +83,17 @@ const formatKill = (cause: TaskCause): string => (lackedMemory(cause) ? '; a pro
 export const formatMemoryLimit = ({ limitBytes }: { readonly limitBytes: number }): string =>
   `limit ${Math.round(limitBytes / 2 ** 20)} MiB`
 
+const EVICTION_CLAUSES: Readonly<Record<EvictionReason, string>> = {
+  expendable: 'its node ran out of memory, and builds and previews go first',
+  arrived: 'its node ran out of memory while it was starting',
+  grown: 'it grew until its node ran out of memory',
+  displaced: 'its node ran out of memory for a container with data or a reservation',
+}
+
+/** Returns a clause that follows "because". */
+export const formatEvictionReason = ({ reason }: TaskEviction): string =>
+  reason ? EVICTION_CLAUSES[reason] : 'its node ran out of memory'
+
 /** Returns the error of an evicted task. */
-export const formatEviction = ({ usedBytes }: { readonly usedBytes: number }): string =>
-  `evicted at ${Math.round(usedBytes / 2 ** 20)} MiB, because its node ran out of memory`
+export const formatEviction = (eviction: TaskEviction): string =>
+  `evicted at ${Math.round(eviction.usedBytes / 2 ** 20)} MiB, because ${formatEvictionReason(eviction)}`

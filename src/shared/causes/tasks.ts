@@ -5,7 +5,7 @@
  * which scripts expect in `service ps`.
  */
 import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
-import { DATABASE_HOLDERS, PLAIN_CODES, type TaskCause } from './task-codes.ts'
+import { DATABASE_HOLDERS, EVICTION_REASONS, PLAIN_CODES, type TaskCause } from './task-codes.ts'
 
 export type { DatabaseHolder, TaskCause } from './task-codes.ts'
 
@@ -21,6 +21,7 @@ interface UncheckedCause {
   readonly exitCode?: number | undefined
   readonly limitBytes?: number | undefined
   readonly usedBytes?: number | undefined
+  readonly reason?: string | undefined
   readonly lackedMemory?: boolean | undefined
   readonly holder?: string | undefined
   readonly service?: string | undefined
@@ -41,8 +42,10 @@ export function parseTaskCause(stored: UncheckedCause): TaskCause {
       return { code, exitCode }
     case 'out-of-memory':
       return { code, exitCode, limitBytes }
-    case 'evicted':
-      return { code, usedBytes: Math.max(0, stored.usedBytes ?? 0) }
+    case 'evicted': {
+      const reason = EVICTION_REASONS.find((known) => known === stored.reason)
+      return { code, usedBytes: Math.max(0, stored.usedBytes ?? 0), ...(reason && { reason }) }
+    }
     case 'unhealthy':
       return { code, exitCode, lackedMemory }
     case 'database-in-use': {

@@ -6,4 +6,12 @@
  */
 export { addReading, adoptHistory, findSteadyGrowth, NEW_HISTORY, type MemoryHistory } from './history.ts'
 export { planOomScores, planStartScore, SUSPECT_SCORE, EXPENDABLE_SCORE } from './oom-scores.ts'
-export { chooseVictim, isOomImminent, type MemoryRoom, type MemoryUser, type Victim } from './victims.ts'
+export {
+  chooseVictim,
+  hasData,
+  isOomImminent,
+  rankVictims,
+  type MemoryRoom,
+  type MemoryUser,
+  type Victim,
+} from './victims.ts'

@@ -56,7 +56,7 @@ function findTaskKills({ services }: StatusFacts, node: Node, taskIds: ReadonlyS
       .find(
         ({ id, nodeId, specVersion }) => taskIds.has(id) && nodeId === node.id && specVersion === service.specVersion,
       )
-    if (task === undefined) return []
+    if (task === undefined || findTaskCause(task.status)?.code === 'evicted') return []
     const subject = toServiceSubject(service)
     const isNodeFull = findTaskCause(task.status)?.code === 'node-out-of-memory'
     return createFinding('out-of-memory', `memory/${service.id}`, {

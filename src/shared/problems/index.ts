@@ -22,6 +22,7 @@ import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
 import { findReleaseProblems, withRecentRelease } from './releases.ts'
 import { findServiceProblem } from './services.ts'
+import { findStrainProblems } from './strains.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
@@ -43,6 +44,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findNodeProblems(facts),
     ...facts.services.flatMap((service) => findServiceProblem(facts, service) ?? []),
     ...findContainerProblems(facts),
+    ...findStrainProblems(facts),
     ...findContainmentProblems(facts),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),

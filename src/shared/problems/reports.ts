@@ -1,5 +1,5 @@
 /** Checks what a node reports about itself. */
-import { NodeReport, type StoragePlace } from '../../../proto/gen/status.ts'
+import { NodeReport, type StoragePlace, type Strain } from '../../../proto/gen/status.ts'
 
 /** A hostile worker must not fill the request to the manager. */
 const MAX_ITEMS = 100
@@ -22,6 +22,7 @@ export function parseNodeReport(reply: unknown): NodeReport {
     lostPoints: toList(toFields(reply)['lostPoints']).map(toText),
     proxyProblem: toText(proxyProblem),
     places: toList(places).map(toFields).map(toPlace),
+    strains: toList(toFields(reply)['strains']).map(toFields).map(toStrain),
     containers: toList(containers)
       .map(toFields)
       .map(({ name, taskId, looping, exitCode, outOfMemory }) => ({
@@ -49,6 +50,16 @@ export function parseNodeReport(reply: unknown): NodeReport {
         errorsPerSecond: toNumber(errorsPerSecond),
       })),
   })
+}
+
+function toStrain({ kind, taskId, culprit, amount, durationMs }: Readonly<Record<string, unknown>>): Strain {
+  return {
+    kind: toText(kind),
+    taskId: toText(taskId),
+    culprit: toText(culprit),
+    amount: toNumber(amount),
+    durationMs: toNumber(durationMs),
+  }
 }
 
 function toPlace(place: Readonly<Record<string, unknown>>): StoragePlace {

@@ -7,6 +7,7 @@ import { isHeldBack } from '../service-spec/databases.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname, isDown } from './nodes.ts'
+import { explainEviction } from './strains.ts'
 
 /** A slot is in a crash loop if so many of its tasks have ended within the window. */
 const LOOP_ENDS = 3
@@ -59,8 +60,10 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
     ...(task && cause?.code === 'node-out-of-memory'
       ? explainFullNode(facts, named.name, task.nodeId)
       : { advice: diagnosis.advice ?? advise(named.name, task) }),
+    ...(task && cause?.code === 'evicted' && explainEviction(facts, named.name, task, cause)),
     sinceMs,
     causes: [
+      ...(task && hasFailed(task) ? [`node-pids/${task.nodeId}`] : []),
       ...(cause?.code === 'disk-full' ? [`disk/${task?.nodeId ?? ''}`] : []),
       ...findVolumes(facts, named.name)
         .filter(({ missing, nodeId }) => missing || !facts.nodes.has(nodeId))

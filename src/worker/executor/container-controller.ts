@@ -35,6 +35,7 @@ import {
   hostPorts,
   imagesOf,
   portKey,
+  toConfinement,
   userNamespaceOf,
   withStoredDrivers,
   withStoredNames,
@@ -242,6 +243,7 @@ class ContainerController {
         stack: ownerOf(task.serviceAnnotations?.labels),
         addresses: clusterAddresses(task),
         sharesDatabase: task.sharesDatabase ?? true,
+        confinement: toConfinement(task),
       },
       memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
     }
@@ -360,8 +362,9 @@ class ContainerController {
   }
 
   async #exitOf(id: string, end: { readonly exitCode: number; readonly error?: string }): Promise<Exit> {
-    const { State: state } = await this.#components.engine.inspectBriefly(id)
+    const { State: state, eviction } = await this.#components.engine.inspectBriefly(id)
     const exit = { exitCode: end.exitCode, error: end.error ?? state.Error }
+    if (eviction) return { ...exit, cause: { code: 'evicted', ...eviction } }
     const limitBytes = this.#task().spec?.resources?.limits?.memoryBytes ?? 0
     const isKnown = state.OOMKilled && exit.exitCode !== 0 && (limitBytes > 0 || exit.error !== '')
     return isKnown ? { ...exit, outOfMemory: { limitBytes } } : exit

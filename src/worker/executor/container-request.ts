@@ -15,6 +15,7 @@ import { requestsAmong } from '../../shared/base/device-requests.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { CONFINED_LABEL } from '../../shared/base/stack-labels.ts'
 import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../shared/api-types/containers.ts'
+import { EXPENDABLE_SCORE } from '../../shared/eviction/index.ts'
 import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { containerSettings } from '../../shared/service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
@@ -47,6 +48,12 @@ export function userNamespaceOf({ containment }: Task): string | undefined {
   return containment?.ownIds ? containment.stack : undefined
 }
 
+/** Returns `TaskExtras.confinement`. A node recognises a preview by its OOM score. */
+export function toConfinement(task: Task): 'stack' | 'preview' | undefined {
+  if (task.containment === undefined) return undefined
+  return containerSpec(task).oomScoreAdj === EXPENDABLE_SCORE ? 'preview' : 'stack'
+}
+
 function genericResourceEnvironment(resources: readonly GenericResource[]): readonly string[] {
   return [...Map.groupBy(resources, (resource) => resource.kind)].map(([kind, group]) => {
     const values = group.map((resource) => resource.named ?? String(resource.discrete ?? 0))
@@ -75,7 +82,7 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
     HostConfig: {
       ...settings.HostConfig,
       ...deviceRequests(task),
-      // A deployer may only offer its task to the OOM killer. Beside reservations, a small number would protect it.
+      // A deployer may only offer its task to the OOM killer. Beside other scores, a small number would protect it.
       ...(isOfDeployer && settings.HostConfig?.OomScoreAdj ? { OomScoreAdj: 1_000 } : {}),
       ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
       NetworkMode: networkMode(task, networks),

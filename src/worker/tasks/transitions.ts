@@ -8,7 +8,7 @@ import { TaskState } from '../../../proto/gen/objects.ts'
 import { EssaimError, internalError, explainError, hasCode } from '../../shared/base/errors.ts'
 import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.ts'
 import { mentionsFullDisk } from '../../shared/causes/foreign-texts.ts'
-import { formatMemoryLimit } from '../../shared/causes/task-sentences.ts'
+import { formatEviction, formatMemoryLimit } from '../../shared/causes/task-sentences.ts'
 import { type TaskCause, type TaskError, parseTaskCause } from '../../shared/causes/tasks.ts'
 
 export type TaskStep =
@@ -95,6 +95,7 @@ export function toTaskError(thrown: unknown): TaskError {
 
 /** Returns the message with which `service ps` shows how a task ended. */
 function exitText(exit: Exit): string {
+  if (exit.cause?.code === 'evicted') return formatEviction(exit.cause)
   if (exit.exitCode === 0 && exit.error !== '') return `task: ${exit.error}`
   const status = `task: non-zero exit (${exit.exitCode})`
   if (exit.outOfMemory === undefined) return exit.error === '' ? status : `${status}: ${exit.error}`

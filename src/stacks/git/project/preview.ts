@@ -13,6 +13,7 @@ import type { ComposeFile, Variables } from '../../../shared/compose/load.ts'
 import { listed } from '../../../shared/compose/merge.ts'
 import { nameOf } from '../../../shared/compose/names.ts'
 import { parseLabels, tree, type Tree } from '../../../shared/compose/values.ts'
+import { EXPENDABLE_SCORE } from '../../../shared/eviction/index.ts'
 import type { PreviewOrder } from './contract.ts'
 import { labelsOf, PreviewHosts, sortAsInFile } from './hosts.ts'
 
@@ -28,8 +29,6 @@ const NO_BACKUP = { 'essaim.backup': 'false' }
 /** The first request waits for the first successful health check of each service. A deployer may ask for no less. */
 const START_INTERVAL_NS = 500e6
 const START_PERIOD_NS = 60e9
-/** If a node's memory runs out, the kernel kills a preview first. */
-const OOM_SCORE_ADJ = 1_000
 
 export const toPreviewVariables = (stack: string, { label, domain }: PreviewOrder): Variables => ({
   COMPOSE_PROJECT_NAME: stack,
@@ -153,7 +152,7 @@ function toPreviewSpec(
     TaskTemplate: {
       ...task,
       Resources: toResources(tree(tree(task['Resources'])['Limits']), memoryBytes),
-      ContainerSpec: { ...container, Mounts, Healthcheck, OomScoreAdj: OOM_SCORE_ADJ },
+      ContainerSpec: { ...container, Mounts, Healthcheck, OomScoreAdj: EXPENDABLE_SCORE },
     },
   }
 }

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { METRIC_NAMES, type SeriesKind } from '../../../../src/shared/api-types/metrics.ts'
+import { NodeSamples } from '../../../../src/monitoring/history/metrics/node-samples.ts'
 import type { ResourceCounters } from '../../../../src/shared/base/resource-counters.ts'
 import { MetricsDatabase } from '../../../../src/monitoring/history/metrics/database.ts'
 import { readMachine } from '../../../../src/monitoring/history/metrics/machine.ts'
@@ -219,6 +220,27 @@ function toReading(atMs: number, counters: Partial<ResourceCounters> | undefined
     tasks: [{ subject: toTask('web.1'), resources: { id: 't1', reserved: none, limit: none }, hasCrashed }],
   }
 }
+
+test('a node reports its largest user after 30 minutes of saturation, which only a longer dip ends', () => {
+  const samples = new NodeSamples(2)
+  const taskMemory = new Map([['t1', { memoryBytes: 0, peakMemoryBytes: 0 }]])
+  let atMs = 0
+  let cpuUs = 0
+  const run = (minutes: number, cpus: number): readonly string[] => {
+    for (let step = 0; step < minutes * 6; step += 1) {
+      atMs += 10_000
+      cpuUs += cpus * 10e6
+      samples.add({
+        ...toReading(atMs, { cpuUs: cpuUs * 0.75 }),
+        machine: { ...IDLE, cpuUs },
+        taskMemory,
+        otherMemoryBytes: 0,
+      })
+    }
+    return samples.saturation.listStrains().map(({ culprit, amount }) => `${culprit} ${amount.toFixed(1)}`)
+  }
+  assert.deepEqual([run(20, 2), run(0.5, 1), run(11, 2), run(2, 1)], [[], [], ['web 1.5'], []])
+})
 
 test('the sampler counts what a task has used since the previous reading, and its crash once', () => {
   const sampler = new Sampler()

@@ -116,7 +116,22 @@ const updating = service('web', { updateStatus: { state: UpdateState.UPDATING } 
 const inCloud = { description: { localSubnets: ['172.17.0.0/16', '10.0.0.0/16'] } }
 
 const reporting = (container: object, nodeId = 'w1') => ({ reports: [{ nodeId, containers: [container] }] })
+const straining = (strain: object, nodeId = 'w1') => ({ reports: [{ nodeId, strains: [strain] }] })
 const KILLED = { taskId: 't0', outOfMemory: true }
+
+test('status names a service that keeps growing, and the largest user of CPUs or process ids instead of its victim', async () => {
+  const describe = async (strain: object, tasks = [running]) =>
+    (await findProblems({ tasks, request: straining(strain) })).map(formatMessage)
+  assert.deepEqual(await describe({ kind: 'growth', taskId: 't0', amount: 3e8, durationMs: 7_200_000 }), [
+    'The memory of service web keeps growing, by 300MB in 2 hours (on w1).',
+  ])
+  assert.deepEqual(await describe({ kind: 'cpu', culprit: 'web', amount: 1.72, durationMs: 1_800_000 }), [
+    'All CPUs of node w1 have been busy for 30 minutes: service web uses the most, 1.7 CPUs.',
+  ])
+  assert.deepEqual(await describe({ kind: 'node-pids', culprit: 'bomb', amount: 9_000 }, [failed]), [
+    'The containers of node w1 have used up their process ids: container bomb has 9000 processes and threads.',
+  ])
+})
 
 const HEALTHY: Readonly<Record<string, Scene>> = {
   'a kill for lack of memory in an earlier version': {
@@ -124,6 +139,7 @@ const HEALTHY: Readonly<Record<string, Scene>> = {
     tasks: [failed, { ...running, specVersion: 2 }],
     request: reporting(KILLED),
   },
+  "a node's claim that the task of another grows": { request: straining({ kind: 'growth', taskId: 't0' }, 'm1') },
   "a node's claim about the task of another": { request: reporting(KILLED, 'm1') },
   'a manager that is down for its reboot': {
     nodes: { m2: DOWN },

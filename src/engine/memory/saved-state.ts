@@ -1,0 +1,42 @@
+/** Keeps the state of the memory watch for the next essaimd. The file is in the exec root, so it lasts as long as the containers. */
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
+import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import type { MemoryHistory } from '../../shared/eviction/index.ts'
+import type { EngineOptions } from '../components.ts'
+import type { Container } from '../container.ts'
+
+interface SavedState {
+  readonly mayEvict: boolean
+  readonly isScoring: boolean
+  /** By `toRunKey`. */
+  readonly histories: Readonly<Record<string, MemoryHistory>>
+}
+
+/** Change the number when the format changes. */
+const FILE = 'memory-1.json'
+
+export const toRunKey = ({ id, progress }: Container): string => `${id}/${progress.startedNs}`
+
+/** Without a readable file, the node learns the baselines again, and evicts nothing until a manager allows it. */
+export function loadState({ execRoot, logger }: EngineOptions): SavedState {
+  try {
+    return parseCheckedJson(readFileSync(join(execRoot, FILE), 'utf8')) as SavedState
+  } catch (error) {
+    if (systemErrorCode(error) !== 'ENOENT')
+      logger.warn({ reason: messageOf(error) }, 'cannot read the memory baselines')
+    return { mayEvict: false, isScoring: false, histories: {} }
+  }
+}
+
+/** Only logs a failure, because the watch saves again every minute. */
+export function saveState({ execRoot, logger }: EngineOptions, state: SavedState): void {
+  const path = join(execRoot, FILE)
+  try {
+    writeFileSync(`${path}.tmp`, checkedJson(state), { mode: 0o600 })
+    renameSync(`${path}.tmp`, path)
+  } catch (error) {
+    logger.warn({ reason: messageOf(error) }, 'cannot save the memory baselines')
+  }
+}
