@@ -98,7 +98,7 @@ const SIBLINGS = {
     orchestrator: ['store', 'constraint', 'placement', 'task-rules', 'volumes'],
     scheduler: ['store', 'constraint', 'placement', 'task-rules', 'volumes'],
     estimates: ['store', 'placement', 'task-rules'],
-    automation: ['store', 'rpc'],
+    automation: ['store', 'rpc', 'task-rules'],
     allocator: ['store'],
     acme: ['store'],
     history: ['store', 'rpc'],

@@ -234,7 +234,11 @@ export interface UpdateServiceRequest {
     | string
     | undefined;
   /** Restore the version with this number; `spec` is ignored. */
-  readonly toVersion?: number | undefined;
+  readonly toVersion?:
+    | number
+    | undefined;
+  /** If a release has deployed the service, choose the order of the update as a release would. */
+  readonly choosesOrder?: boolean | undefined;
 }
 
 /** Without the specs, so that viewers may see it. */
@@ -1949,6 +1953,7 @@ function createBaseUpdateServiceRequest(): UpdateServiceRequest {
     registryAuthFrom: "",
     user: undefined,
     toVersion: undefined,
+    choosesOrder: undefined,
   };
 }
 
@@ -1974,6 +1979,9 @@ export const UpdateServiceRequest = {
     }
     if (message.toVersion !== undefined) {
       writer.uint32(56).int64(message.toVersion);
+    }
+    if (message.choosesOrder !== undefined) {
+      writer.uint32(1280).bool(message.choosesOrder);
     }
     return writer;
   },
@@ -2034,6 +2042,13 @@ export const UpdateServiceRequest = {
 
           message.toVersion = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 160:
+          if (tag !== 1280) {
+            break;
+          }
+
+          message.choosesOrder = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2057,6 +2072,7 @@ export const UpdateServiceRequest = {
     message.registryAuthFrom = object.registryAuthFrom ?? "";
     message.user = object.user ?? undefined;
     message.toVersion = object.toVersion ?? undefined;
+    message.choosesOrder = object.choosesOrder ?? undefined;
     return message;
   },
 };

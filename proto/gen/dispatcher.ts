@@ -229,7 +229,7 @@ export interface HttpService {
   /** Whether the leader needs to know the service's traffic, and whether it stops the last task without traffic. */
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
-  /** It writes to a mount, so an old task stops before the new one starts. Requests wait during that gap. */
+  /** It writes to a mount, so each update has a gap between the old task and the new one. */
   readonly hasGaps?:
     | boolean
     | undefined;
@@ -242,8 +242,9 @@ export interface HttpService {
     | string
     | undefined;
   /** A release of its stack is in progress, and needs the proxies' counts. */
-  readonly isWatched?:
-    | boolean
+  readonly isWatched?: boolean | undefined;
+  readonly needs?:
+    | HttpService_Needs
     | undefined;
   /** Name of its stack, or "". Unset if the leader is below feature level 6. */
   readonly stack?:
@@ -261,6 +262,21 @@ export interface HttpService_LabelsEntry {
 export interface HttpService_UserFilesEntry {
   readonly key: string;
   readonly value: string;
+}
+
+/** The services that its routes need, and that are in a `Handover`. */
+export interface HttpService_Needs {
+  readonly services: readonly HttpService_Need[];
+}
+
+export interface HttpService_Need {
+  readonly serviceId: string;
+  /** It has a task that all nodes can reach, and that stays. */
+  readonly isServing: boolean;
+  /** Its last task is stopping according to a plan. */
+  readonly isPausing: boolean;
+  /** These tasks stop when the running requests have ended. */
+  readonly finishingTaskIds: readonly string[];
 }
 
 /** Its routes lose all other hosts to the stacks that name them. */
@@ -2131,6 +2147,7 @@ function createBaseHttpService(): HttpService {
     suspended: undefined,
     stage: undefined,
     isWatched: undefined,
+    needs: undefined,
     stack: undefined,
     grants: undefined,
   };
@@ -2172,6 +2189,9 @@ export const HttpService = {
     }
     if (message.isWatched !== undefined) {
       writer.uint32(1288).bool(message.isWatched);
+    }
+    if (message.needs !== undefined) {
+      HttpService_Needs.encode(message.needs, writer.uint32(1298).fork()).ldelim();
     }
     if (message.stack !== undefined) {
       writer.uint32(98).string(message.stack);
@@ -2282,6 +2302,13 @@ export const HttpService = {
 
           message.isWatched = reader.bool();
           continue;
+        case 162:
+          if (tag !== 1298) {
+            break;
+          }
+
+          message.needs = HttpService_Needs.decode(reader, reader.uint32());
+          continue;
         case 12:
           if (tag !== 98) {
             break;
@@ -2334,6 +2361,9 @@ export const HttpService = {
     message.suspended = object.suspended ?? undefined;
     message.stage = object.stage ?? undefined;
     message.isWatched = object.isWatched ?? undefined;
+    message.needs = (object.needs !== undefined && object.needs !== null)
+      ? HttpService_Needs.fromPartial(object.needs)
+      : undefined;
     message.stack = object.stack ?? undefined;
     message.grants = (object.grants !== undefined && object.grants !== null)
       ? HttpService_Grants.fromPartial(object.grants)
@@ -2450,6 +2480,129 @@ export const HttpService_UserFilesEntry = {
     const message = createBaseHttpService_UserFilesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseHttpService_Needs(): HttpService_Needs {
+  return { services: [] };
+}
+
+export const HttpService_Needs = {
+  encode(message: HttpService_Needs, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.services) {
+      HttpService_Need.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService_Needs {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService_Needs() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.services.push(HttpService_Need.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService_Needs>): HttpService_Needs {
+    return HttpService_Needs.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService_Needs>): HttpService_Needs {
+    const message = createBaseHttpService_Needs() as any;
+    message.services = object.services?.map((e) => HttpService_Need.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseHttpService_Need(): HttpService_Need {
+  return { serviceId: "", isServing: false, isPausing: false, finishingTaskIds: [] };
+}
+
+export const HttpService_Need = {
+  encode(message: HttpService_Need, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceId !== "") {
+      writer.uint32(10).string(message.serviceId);
+    }
+    if (message.isServing !== false) {
+      writer.uint32(16).bool(message.isServing);
+    }
+    if (message.isPausing !== false) {
+      writer.uint32(24).bool(message.isPausing);
+    }
+    for (const v of message.finishingTaskIds) {
+      writer.uint32(34).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService_Need {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService_Need() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.isServing = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.isPausing = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.finishingTaskIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService_Need>): HttpService_Need {
+    return HttpService_Need.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService_Need>): HttpService_Need {
+    const message = createBaseHttpService_Need() as any;
+    message.serviceId = object.serviceId ?? "";
+    message.isServing = object.isServing ?? false;
+    message.isPausing = object.isPausing ?? false;
+    message.finishingTaskIds = object.finishingTaskIds?.map((e) => e) || [];
     return message;
   },
 };

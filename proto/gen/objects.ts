@@ -241,6 +241,26 @@ export namespace TaskState {
   export type ORPHANED = typeof TaskState.ORPHANED;
 }
 
+export const HandoverPhase = {
+  /** JOINING - It does not run yet, or some nodes cannot reach it yet. */
+  JOINING: 0,
+  /** LEAVING - It leaves its virtual IPs, where other tasks remain. FINISHING follows. */
+  LEAVING: 1,
+  /** FINISHING - The proxies wait for the running requests of the routes. */
+  FINISHING: 2,
+  /** PAUSING - The same for the last task of its service. The proxies also hold new requests, and it keeps its virtual IPs. */
+  PAUSING: 3,
+} as const;
+
+export type HandoverPhase = typeof HandoverPhase[keyof typeof HandoverPhase];
+
+export namespace HandoverPhase {
+  export type JOINING = typeof HandoverPhase.JOINING;
+  export type LEAVING = typeof HandoverPhase.LEAVING;
+  export type FINISHING = typeof HandoverPhase.FINISHING;
+  export type PAUSING = typeof HandoverPhase.PAUSING;
+}
+
 export const NodeRole = { WORKER: 0, MANAGER: 1 } as const;
 
 export type NodeRole = typeof NodeRole[keyof typeof NodeRole];
@@ -1410,7 +1430,28 @@ export interface TaskStatus {
     | StoredTaskCause
     | undefined;
   /** The node has seen the task's process alive, after it has got `Task.needs_confirmation`. */
-  readonly isConfirmed?: boolean | undefined;
+  readonly isConfirmed?:
+    | boolean
+    | undefined;
+  /** Only in a stack with routes, from feature level 9. */
+  readonly links?: TaskLinks | undefined;
+}
+
+/** What a node has observed of a task's connections. */
+export interface TaskLinks {
+  /** Whether it has a TCP port that other containers can reach. Unset while it may still open one. */
+  readonly listens?:
+    | boolean
+    | undefined;
+  /** The services of its stack whose names it has resolved. */
+  readonly serviceIds: readonly string[];
+}
+
+/** The start or the planned stop of a task that routes need. Each phase ends when all nodes have applied it. */
+export interface Handover {
+  readonly phase: HandoverPhase;
+  /** The services that have these routes. */
+  readonly routeServiceIds: readonly string[];
 }
 
 /** src/shared/causes/tasks.ts lists the codes, and the facts of each. */
@@ -1489,6 +1530,11 @@ export interface Task {
   readonly sharesDatabase?: boolean | undefined;
   readonly readyPorts?:
     | ReadyPorts
+    | undefined;
+  /** Without `ready_ports` or a health check, it is ready when it opens any port, because its predecessor had one. */
+  readonly awaitsAnyPort?: boolean | undefined;
+  readonly handover?:
+    | Handover
     | undefined;
   /** The database that its slot has had. Written when it is assigned. Its node rejects a server that would not find one. */
   readonly earlierDatabase?:
@@ -11492,6 +11538,7 @@ function createBaseTaskStatus(): TaskStatus {
     appliedAtMs: 0,
     cause: undefined,
     isConfirmed: undefined,
+    links: undefined,
   };
 }
 
@@ -11526,6 +11573,9 @@ export const TaskStatus = {
     }
     if (message.isConfirmed !== undefined) {
       writer.uint32(880).bool(message.isConfirmed);
+    }
+    if (message.links !== undefined) {
+      TaskLinks.encode(message.links, writer.uint32(1282).fork()).ldelim();
     }
     return writer;
   },
@@ -11607,6 +11657,13 @@ export const TaskStatus = {
 
           message.isConfirmed = reader.bool();
           continue;
+        case 160:
+          if (tag !== 1282) {
+            break;
+          }
+
+          message.links = TaskLinks.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11635,6 +11692,121 @@ export const TaskStatus = {
       ? StoredTaskCause.fromPartial(object.cause)
       : undefined;
     message.isConfirmed = object.isConfirmed ?? undefined;
+    message.links = (object.links !== undefined && object.links !== null)
+      ? TaskLinks.fromPartial(object.links)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTaskLinks(): TaskLinks {
+  return { listens: undefined, serviceIds: [] };
+}
+
+export const TaskLinks = {
+  encode(message: TaskLinks, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.listens !== undefined) {
+      writer.uint32(8).bool(message.listens);
+    }
+    for (const v of message.serviceIds) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TaskLinks {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTaskLinks() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.listens = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.serviceIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TaskLinks>): TaskLinks {
+    return TaskLinks.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TaskLinks>): TaskLinks {
+    const message = createBaseTaskLinks() as any;
+    message.listens = object.listens ?? undefined;
+    message.serviceIds = object.serviceIds?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHandover(): Handover {
+  return { phase: 0, routeServiceIds: [] };
+}
+
+export const Handover = {
+  encode(message: Handover, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.phase !== 0) {
+      writer.uint32(8).int32(message.phase);
+    }
+    for (const v of message.routeServiceIds) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Handover {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHandover() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.phase = reader.int32() as any;
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.routeServiceIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Handover>): Handover {
+    return Handover.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Handover>): Handover {
+    const message = createBaseHandover() as any;
+    message.phase = object.phase ?? 0;
+    message.routeServiceIds = object.routeServiceIds?.map((e) => e) || [];
     return message;
   },
 };
@@ -11943,6 +12115,8 @@ function createBaseTask(): Task {
     lostNodes: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
+    awaitsAnyPort: undefined,
+    handover: undefined,
     earlierDatabase: undefined,
     containment: undefined,
     needsConfirmation: undefined,
@@ -12030,6 +12204,12 @@ export const Task = {
     }
     if (message.readyPorts !== undefined) {
       ReadyPorts.encode(message.readyPorts, writer.uint32(322).fork()).ldelim();
+    }
+    if (message.awaitsAnyPort !== undefined) {
+      writer.uint32(1280).bool(message.awaitsAnyPort);
+    }
+    if (message.handover !== undefined) {
+      Handover.encode(message.handover, writer.uint32(1290).fork()).ldelim();
     }
     if (message.earlierDatabase !== undefined) {
       DataPlace.encode(message.earlierDatabase, writer.uint32(642).fork()).ldelim();
@@ -12238,6 +12418,20 @@ export const Task = {
 
           message.readyPorts = ReadyPorts.decode(reader, reader.uint32());
           continue;
+        case 160:
+          if (tag !== 1280) {
+            break;
+          }
+
+          message.awaitsAnyPort = reader.bool();
+          continue;
+        case 161:
+          if (tag !== 1290) {
+            break;
+          }
+
+          message.handover = Handover.decode(reader, reader.uint32());
+          continue;
         case 80:
           if (tag !== 642) {
             break;
@@ -12325,6 +12519,10 @@ export const Task = {
     message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)
+      : undefined;
+    message.awaitsAnyPort = object.awaitsAnyPort ?? undefined;
+    message.handover = (object.handover !== undefined && object.handover !== null)
+      ? Handover.fromPartial(object.handover)
       : undefined;
     message.earlierDatabase = (object.earlierDatabase !== undefined && object.earlierDatabase !== null)
       ? DataPlace.fromPartial(object.earlierDatabase)

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createBuilder } from '../engine/build/index.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
-import { evictionSetting, httpRoutes, taskLogs, usageReports } from '../worker/index.ts'
+import { evictionSetting, httpRoutes, taskLinks, taskLogs, usageReports } from '../worker/index.ts'
 import { NodeConditions } from './conditions/node-conditions.ts'
 import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
@@ -199,6 +199,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy, usage.samples) },
     { workerFeature: evictionSetting(engine) },
+    { workerFeature: taskLinks(parts.plane) },
     { workerFeature: httpRoutes(proxy) },
     { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
     { stop: () => parts.globalNetworks.stop() },

@@ -32,4 +32,6 @@ export interface AssignedProxy {
    * first attempt has failed; it is then retried. Never rejects.
    */
   assign(assignment: HttpAssignment | undefined): Promise<void>
+  /** Resolves when the tasks that the assignment lists as finishing may stop. Call it after `assign`. Never rejects. */
+  untilRequestsFinish(): Promise<void>
 }

@@ -1,8 +1,12 @@
-/** Finds the planned gaps of services: the time from the orderly stop of the last task until the next one is ready. */
+/**
+ * Finds the planned gaps of services: the time from the orderly stop of the last task until the next one is ready.
+ * A route's requests are held during a gap of its own service, or of one that it needs.
+ */
+import type { HttpService } from '../../proto/gen/dispatcher.ts'
 import type { Route } from '../shared/http-routes/index.ts'
 import type { HttpAssignment } from './contract.ts'
 
-/** A longer gap is an outage. Its requests get 503 at once. */
+/** A longer gap is an outage. Its requests are no longer held. */
 const GAP_LIMIT_MS = 60_000
 
 export class PlannedGaps {
@@ -10,6 +14,8 @@ export class PlannedGaps {
   #served: ReadonlySet<string> = new Set()
   /** By service id. These are times of day, so that HAProxy keeps the limit also without essaimd. */
   #deadlinesMs: ReadonlyMap<string, number> = new Map()
+  /** The same for needed services: by the id of the service with the routes, and then by that of the needed one. */
+  #neededDeadlinesMs: ReadonlyMap<string, ReadonlyMap<string, number>> = new Map()
 
   /** Call this with every assignment. A crash, a first start and scaling to zero begin no gap. */
   follow(
@@ -18,7 +24,7 @@ export class PlannedGaps {
   ): void {
     const served = new Set<string>()
     const deadlinesMs = new Map<string, number>()
-    for (const { id, suspended = false } of services.filter(({ hasGaps }) => hasGaps)) {
+    for (const { id, suspended = false } of services) {
       const isPlanned = suspended || replacing?.has(id) === true
       const deadlineMs = isPlanned && this.#served.has(id) ? wallMs + GAP_LIMIT_MS : this.#deadlinesMs.get(id)
       if (endpoints.get(id)?.length) served.add(id)
@@ -26,10 +32,25 @@ export class PlannedGaps {
     }
     this.#served = served
     this.#deadlinesMs = deadlinesMs
+    const affected = services.filter(({ needs }) => needs !== undefined)
+    this.#neededDeadlinesMs = new Map(affected.map((service) => [service.id, this.#followNeeds(service, wallMs)]))
   }
 
-  /** Returns until when the route's requests may wait for a task, or 0 if it is in no gap. */
+  #followNeeds({ id, needs }: HttpService, wallMs: number): ReadonlyMap<string, number> {
+    const deadlinesMs = new Map<string, number>()
+    for (const { serviceId, isServing, isPausing } of needs?.services ?? []) {
+      const knownMs = this.#neededDeadlinesMs.get(id)?.get(serviceId)
+      if (!isServing && (isPausing || knownMs !== undefined))
+        deadlinesMs.set(serviceId, Math.min(knownMs ?? Infinity, wallMs + GAP_LIMIT_MS))
+    }
+    return deadlinesMs
+  }
+
+  /** Returns until when the route's requests are held, or 0 if it is in no gap. */
   deadlineMs({ targets }: { readonly targets: readonly Pick<Route['source'], 'id'>[] }): number {
-    return Math.max(0, ...targets.map(({ id }) => this.#deadlinesMs.get(id) ?? 0))
+    const hasTask = targets.some(({ id }) => this.#served.has(id))
+    const own = hasTask ? [] : targets.map(({ id }) => this.#deadlinesMs.get(id) ?? 0)
+    const needed = targets.flatMap(({ id }) => [...(this.#neededDeadlinesMs.get(id)?.values() ?? [])])
+    return Math.max(0, ...own, ...needed)
   }
 }

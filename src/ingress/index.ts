@@ -42,6 +42,7 @@ import { TaskMeter } from './task-meter.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 import { PlannedGaps } from './gaps.ts'
+import { RunningRequests } from './running-requests.ts'
 
 export { DEPARTURE_LIMIT_MS } from './departure.ts'
 export { percentile } from './meters.ts'
@@ -77,8 +78,11 @@ export class HttpProxy implements AssignedProxy {
   readonly #serviceMeter = new ServiceMeter()
   readonly #taskMeter = new TaskMeter()
   readonly #gaps = new PlannedGaps()
+  readonly #runningRequests: RunningRequests
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
+  /** Those of the last assignment that HAProxy has got. */
+  #servicesInForce: HttpAssignment['services'] = []
   #containers: ReadonlyMap<string, RoutedContainer> = new Map()
   /** Changes when a container gets or loses a route or an address. */
   #containersKey = ''
@@ -105,6 +109,7 @@ export class HttpProxy implements AssignedProxy {
       },
     }
     this.#haproxy = new Haproxy({ clock, logger, memory, listener }, folderOf(execRoot))
+    this.#runningRequests = new RunningRequests(clock, this.#haproxy)
     this.departure = this.#createDeparture()
     this.#webhooks = new WebhookServer(components)
     this.#outsideHosts = new OutsideHosts(components, () => {
@@ -134,6 +139,10 @@ export class HttpProxy implements AssignedProxy {
     const { promise } = (this.#applied ??= Promise.withResolvers())
     this.#loop.kick()
     return promise
+  }
+
+  async untilRequestsFinish(): Promise<void> {
+    await this.#runningRequests.untilFinished(this.#servicesInForce)
   }
 
   /** Stops following changes. HAProxy keeps running, unless the machine shuts down. */
@@ -290,9 +299,11 @@ export class HttpProxy implements AssignedProxy {
         gapDeadlineMs: this.#gaps.deadlineMs(route),
       }
     })
-    const settings = settingsOf(this.#assignment.services)
+    const { services } = this.#assignment
+    const settings = settingsOf(services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }
     await this.#haproxy.apply({ ...this.#assignment, importedProxies, routes, isLeaving: this.departure.hasBegun })
+    this.#servicesInForce = services
     await listen(this.#webhooks.server, this.#haproxy.webhookSocket)
     if (this.#dashboard !== undefined) await listen(this.#dashboard, this.#haproxy.dashboardSocket)
   }
@@ -339,7 +350,8 @@ export class HttpProxy implements AssignedProxy {
     this.#onRequest?.(route, request)
     const { clock } = this.#components
     this.#routeMeter.record(id, request, clock.monotonicMs())
-    this.#taskMeter.record(request, clock.monotonicMs())
+    // A planned pause says nothing about the tasks.
+    this.#taskMeter.record({ ...request, durationMs: request.durationMs - request.heldMs }, clock.monotonicMs())
     if (!router.accessLog) return
     const { client, method, url, status, bytes, durationMs, server } = request
     this.accessLog.append(source.name, {

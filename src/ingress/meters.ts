@@ -42,14 +42,14 @@ export class RouteMeter {
   /** Tallies by route id. */
   readonly #window = new SlidingWindow<Tally>(SLICES)
 
-  record(routeId: string, { weight, status, latencyMs }: LoggedRequest, nowMs: number): void {
+  record(routeId: string, { weight, status, latencyMs, heldMs }: LoggedRequest, nowMs: number): void {
     const slice = this.#window.current(nowMs)
     const tally = slice.get(routeId) ?? { requests: 0, errors: 0, latencies: new Map<number, number>() }
     slice.set(routeId, tally)
     tally.requests += weight
     if (status >= 500) tally.errors += weight
     // Two significant digits keep the histogram small.
-    const bucket = Number(latencyMs.toPrecision(2))
+    const bucket = Number((heldMs + latencyMs).toPrecision(2))
     if (latencyMs >= 0) tally.latencies.set(bucket, (tally.latencies.get(bucket) ?? 0) + weight)
   }
 

@@ -358,6 +358,8 @@ export interface NetworkPlane {
   reaches(ingressAddress: string): Promise<boolean>
   /** Registers a listener that is called with the sequence number of each new state that the kernel has. */
   onProgrammed(listener: (sequence: number) => void): void
+  /** Sets the function to call when a task resolves a name on its networks. It gets one IPv4 address of the result. */
+  onLookup(listener: (taskId: string, address: string) => void): void
   notices(): readonly PlaneNotice[]
   /**
    * Returns the public key that other nodes need for encrypted networks, in base64. It changes when the machine

@@ -29,6 +29,8 @@ interface PlaneCore {
   readonly state: PlaneState
   readonly owner: string
   readonly resolverSettings: ResolverSettings
+  /** See `NetworkPlane.onLookup`. */
+  readonly resolved: (taskId: string, address: string) => void
   readonly inQueue: <T>(task: () => Promise<T>) => Promise<T>
   /** Like `inQueue`, but fails if the plane has stopped when the task's turn comes. */
   readonly whileRunning: <T>(task: () => Promise<T>) => Promise<T>
@@ -119,7 +121,7 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
   return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
 }
 
-function createDnsServer({ options, state, resolverSettings }: PlaneCore): DnsServer {
+function createDnsServer({ options, state, resolverSettings, resolved }: PlaneCore): DnsServer {
   const { clock, logger } = options
   return new DnsServer({
     clock,
@@ -127,6 +129,7 @@ function createDnsServer({ options, state, resolverSettings }: PlaneCore): DnsSe
     source: {
       sandbox: (id) => state.sandbox(id),
       names: () => state.names(),
+      resolved,
       upstreams: (sandbox) => upstreamsFor(sandbox, resolverSettings.upstreamsOf(sandbox.dns), state),
       sourceFor: (sandbox, server) => sourceFor(sandbox, server, state),
     },

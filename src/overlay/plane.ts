@@ -65,6 +65,7 @@ export class Plane implements NetworkPlane {
   #parts: Parts | undefined
   #timers: Timer[] = []
   #sweep: Timer | undefined
+  #onLookup: ((taskId: string, address: string) => void) | undefined
   readonly #listenersBeforeStart: ((sequence: number) => void)[] = []
 
   constructor(options: NetworkPlaneOptions) {
@@ -95,6 +96,7 @@ export class Plane implements NetworkPlane {
         state: this.#state,
         owner: this.#owner,
         resolverSettings: this.#resolverSettings,
+        resolved: (taskId, address) => this.#onLookup?.(taskId, address),
         inQueue: (task) => this.#queue.run(task),
         whileRunning: (task) => this.#run(task),
       })
@@ -284,6 +286,10 @@ export class Plane implements NetworkPlane {
     const path = pathTo(cluster, pathMtu, ingressAddress)
     if (path !== undefined) void this.#pathMtus.check(path)
     return true
+  }
+
+  onLookup(listener: (taskId: string, address: string) => void): void {
+    this.#onLookup = listener
   }
 
   onProgrammed(listener: (sequence: number) => void): void {

@@ -18,6 +18,8 @@ export type AppImage =
   | 'wordpress'
   | 'php-fpm'
   | 'django'
+  | 'nginx'
+  | 'php'
   | 'etcd'
   | 'redis'
   | 'prometheus'

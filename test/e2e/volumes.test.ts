@@ -91,8 +91,7 @@ test('a manager lists, inspects, removes and prunes the volumes of all nodes, an
 })
 
 test('a drain moves all volumes of a start-first task, with the other service that shares one', async () => {
-  const warning = await create('shop', ...ON_WORKERS, '--update-order', 'start-first', '--mount', 'src=uploads,dst=/up')
-  assert.match(warning, /start-first, the old and the new task write to volume/)
+  await create('shop', ...ON_WORKERS, '--update-order', 'start-first', '--mount', 'src=uploads,dst=/up')
   const before = await running('shop')
   await shell(before, 'echo paid > /data/page; echo cat > /up/picture')
   await create('web', ...ON_WORKERS, '--mount', 'source=uploads,target=/up,readonly')

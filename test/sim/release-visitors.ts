@@ -139,7 +139,12 @@ export class VisitedSite {
   #readCounters(): void {
     const servers = [...this.#servers.values()]
     this.#meter.recordCounters(
-      servers.map(({ taskId, answered, open }) => ({ server: `${taskId}:80`, answered, waiting: open.size })),
+      servers.map(({ taskId, answered, open }) => ({
+        server: `${taskId}:80`,
+        answered,
+        open: open.size,
+        waiting: open.size,
+      })),
       this.#nowMs,
     )
   }

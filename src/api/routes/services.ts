@@ -99,6 +99,7 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
         spec,
         rollback: rollback === 'previous',
         toVersion,
+        ...(ctx.query.flag('chooseOrder') && { choosesOrder: true }),
         user: ctx.user && nameOf(ctx.user),
         registryAuthFrom: ctx.query.text('registryAuthFrom') ?? '',
       },

@@ -44,7 +44,8 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
   proxy.onRequest(({ id: name, source, targets }, request) => {
     const owner = (targets.length === 1 ? targets[0] : undefined) ?? source
     const { name: service = '', id: serviceId = '', stack = '' } = owner.kind === 'service' ? owner : {}
-    recorder.sampler.countRequest({ kind: 'route', name, service, serviceId, stack }, request)
+    const latencyMs = request.latencyMs < 0 ? request.latencyMs : request.heldMs + request.latencyMs
+    recorder.sampler.countRequest({ kind: 'route', name, service, serviceId, stack }, { ...request, latencyMs })
   })
   const { load } = new Lazy<ClusterMetrics>(() =>
     import('../../api/routes/metrics.ts').then(

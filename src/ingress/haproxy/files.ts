@@ -74,7 +74,7 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
   const certificates = [...layout.certificates]
   return new Map([
     [CONFIGURATION_FILE, `${sections.join('\n\n')}\n`],
-    [SCRIPT_FILE, script(socketFile('internal'))],
+    [SCRIPT_FILE, script(socketFile('internal'), TABLE_FILE)],
     [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
     // The first certificate is the default for unknown names.
     [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],

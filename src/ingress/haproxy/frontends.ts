@@ -96,7 +96,7 @@ function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly strin
 function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   return [
     'log ring@requests len 2048 local0',
-    `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key)]%HPO'`,
+    `log-format '%b %[var(txn.rate)] %[var(txn.held_ms)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key)]%HPO'`,
     ...proxyProtocolRules(listeners.proxyProtocolFrom ?? []),
     // Converting the address to text is slow, so it is done once for each connection.
     'tcp-request session set-var(sess.peer) src,concat()',

@@ -11,7 +11,8 @@ import { OVERLAY_SOURCE } from '../../shared/base/overlay-source.ts'
 import type { Route } from '../../shared/http-routes/index.ts'
 import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
-import { GAP, PLAIN_PROFILE, type Profile } from './profile.ts'
+import { PLAIN_PROFILE, type Profile } from './profile.ts'
+import { GAP } from './script.ts'
 
 export interface WantedRoute {
   readonly route: Route
@@ -20,7 +21,7 @@ export interface WantedRoute {
   readonly servers: readonly string[]
   /** The servers whose address belongs to an overlay. */
   readonly onOverlays?: ReadonlySet<string>
-  /** During a planned gap: the time of day until which requests wait for a server. */
+  /** During a planned gap: the time of day until which requests are held. */
   readonly gapDeadlineMs?: number
 }
 
@@ -107,7 +108,7 @@ function toLayout(
 ): Layout {
   const table = routeTable(backends)
   for (const { backend, gapDeadlineMs } of backends)
-    if (gapDeadlineMs) table.set(`${GAP}${backend}?`, String(gapDeadlineMs))
+    if (gapDeadlineMs) table.set(`${backend}${GAP}`, String(gapDeadlineMs))
   for (const { domains } of listeners.redirectsToHttps ? certificates.values() : [])
     for (const domain of domains) table.set(`${CERTIFIED}${domain}?`, 'yes')
   for (const { token, keyAuthorization } of challenges) {

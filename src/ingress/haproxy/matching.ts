@@ -31,8 +31,6 @@ const HOST = 'req.fhdr(host),field(1,:),lower,rtrim(.)'
 export const ROUTED_HOST = 'var(txn.key),field(2,:)'
 
 export const scalesToZero = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
-export const waitsForTasks = (route: Route): boolean =>
-  scalesToZero(route) || route.targets.some(({ hasGaps }) => hasGaps)
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
@@ -71,10 +69,10 @@ const GUARDED = ':guarded'
 /** Marks a route whose plain requests may be redirected. */
 export const HAS_HTTPS = ':https'
 
-/** Returns `<backend>:<priority>`, then maybe `GUARDED` and `HAS_HTTPS`, and last the route's internal name if its requests may wait. */
+/** Returns `<backend>:<priority>`, then maybe `GUARDED` and `HAS_HTTPS`, and last the route's internal name. */
 function valueOf({ route, backend }: PlacedRoute): string {
   const guarded = isGuarded(route) ? GUARDED : ''
-  return `${backend}:${route.router.priority}${guarded}${mayRedirect(route) ? HAS_HTTPS : ''}${waitsForTasks(route) ? `:${fingerprint(route.id)}` : ''}`
+  return `${backend}:${route.router.priority}${guarded}${mayRedirect(route) ? HAS_HTTPS : ''}:${fingerprint(route.id)}`
 }
 
 export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {
@@ -91,7 +89,7 @@ export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> 
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
     const { id, router } = placed.route
     const value = valueOf(placed)
-    if (router.terms.length === 0 || waitsForTasks(placed.route)) table.set(`internal:${fingerprint(id)}`, value)
+    table.set(`internal:${fingerprint(id)}`, value)
     for (const entry of divide(router).entries) add(entry, value)
   }
   return table

@@ -16,6 +16,8 @@ export interface LoggedRequest {
   readonly status: number
   /** How long the task took until the headers of its response. -1 if no task answered. */
   readonly latencyMs: number
+  /** How long the proxy held it before that: in a planned gap, or while its service woke up. */
+  readonly heldMs: number
   readonly durationMs: number
   readonly bytes: number
   readonly client: string
@@ -49,6 +51,8 @@ export interface ServerCounters {
   readonly server: string
   /** Responses that have begun since the server was added. */
   readonly answered: number
+  /** Requests whose response has not ended. */
+  readonly open: number
   /** Open requests whose response has not begun. It is too low after clients have broken off responses. */
   readonly waiting: number
 }
@@ -58,7 +62,7 @@ const RESPONSE_COLUMNS = ['hrsp_1xx', 'hrsp_2xx', 'hrsp_3xx', 'hrsp_4xx', 'hrsp_
 const FAILURE_COLUMNS = ['cli_abrt', 'econ', 'eresp', 'wretr', 'wredis']
 
 /** A line in the `log-format` of frontends.ts. */
-const LOG_LINE = /^(\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
+const LOG_LINE = /^(\S+) (\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
 
 /** A process that was told to stop closes its listeners within milliseconds. If it does not, new routes do not wait for it. */
 const STOP_TIMEOUT_MS = 2_000
@@ -190,13 +194,14 @@ export class HaproxyProcess {
     const chosen = this.#routes.entries().filter(([, route]) => isChosen(route))
     const rows = await this.#api.statistics(new Set(chosen.map(([backend]) => backend)))
     const withoutColumn = await this.#failuresWithoutColumn()
-    return rows.map((row) => {
+    const ofTasks = rows.filter((row) => row('svname') !== HANDOVER_SERVER)
+    return ofTasks.map((row) => {
       const sum = (columns: readonly string[]): number => columns.reduce((total, name) => total + Number(row(name)), 0)
       const answered = sum(RESPONSE_COLUMNS)
       const failed = sum(FAILURE_COLUMNS) + Math.ceil(withoutColumn.get(`${row('pxname')}/${row('svname')}`) ?? 0)
       // HAProxy has no such counter: `scur` includes the WebSockets and downloads.
       const waiting = Math.min(Number(row('scur')), Number(row('stot')) - answered - failed)
-      return { server: row('svname'), answered, waiting: Math.max(0, waiting) }
+      return { server: row('svname'), answered, open: Number(row('scur')), waiting: Math.max(0, waiting) }
     })
   }
 
@@ -218,7 +223,7 @@ export class HaproxyProcess {
 
   #logged(line: string, listener: ProcessListener): void {
     if (line === WAITING_LINE) listener.waiting()
-    const [, backend = '', rate, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
+    const [, backend = '', rate, heldMs, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
     const [client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
     if (backend === HEALTH_BACKEND) listener.healthChecked()
     const route = this.#routes.get(backend)
@@ -232,6 +237,7 @@ export class HaproxyProcess {
       weight,
       status: Number(status),
       latencyMs: Number(latencyMs),
+      heldMs: Number(heldMs) || 0,
       durationMs: Number(durationMs),
       bytes: Number(bytes),
       client,

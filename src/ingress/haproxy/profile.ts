@@ -3,8 +3,9 @@
  * It names no route and no task, so a spare backend can take any new route with the same profile.
  */
 import type { Balancer, Route, Router } from '../../shared/http-routes/index.ts'
-import { scalesToZero, TABLE_FILE, waitsForTasks } from './matching.ts'
+import { scalesToZero, TABLE_FILE } from './matching.ts'
 import { rulesOf } from './middlewares.ts'
+import { GAP } from './script.ts'
 import { socketFile, word } from './syntax.ts'
 
 export interface Profile {
@@ -41,39 +42,36 @@ const NO_REPETITION = [
 
 export const HANDOVER_SERVER = 'successor'
 
-/** During a planned gap, the route table has its deadline under `gap:<backend>?`. */
-export const GAP = 'gap:'
-/** For each route and node. Further requests get 503, so that one site cannot take the proxy's connections and memory. */
+/** For each route and node. Further requests are not held, so that one site cannot take the proxy's connections and memory. */
 const MAX_HELD_REQUESTS = 1_000
 
-const WAIT_FOR_WAKING = ['http-request lua.wait_for_task if { nbsrv eq 0 }']
-const WAIT_IN_GAP = [
-  `http-request set-var(txn.gap_deadline) be_name,regsub(^,${GAP}),concat(?),map_beg(${TABLE_FILE}) if { nbsrv eq 0 }`,
-  `http-request lua.wait_for_task if { var(txn.gap_deadline) -m found } { be_conn le ${MAX_HELD_REQUESTS} }`,
-]
+const WAIT_FOR_WAKING = 'http-request lua.wait_for_task if { nbsrv eq 0 }'
+const IS_IN_GAP = `{ be_name,concat(${GAP}),map_beg(${TABLE_FILE}) -m found }`
+const WAIT_IN_GAP = `http-request lua.wait_in_gap if ${IS_IN_GAP} { be_conn le ${MAX_HELD_REQUESTS} }`
 
 /**
  * Requests wait for a task after the middlewares, so that only accepted requests wake a service. If the process is replaced
  * meanwhile, they go to the same route in its successor, and skip the middlewares there.
  */
-function waitingRules(route: Route, { scheme }: Balancer) {
+function waitingRules({ wakes = false, hasMiddlewares = false, isH2c = false }) {
   const isResumed = '{ fe_name -m str internal }'
   const isHandedOver = '{ var(txn.handed_over) -m found }'
-  const wait = scalesToZero(route) ? WAIT_FOR_WAKING : WAIT_IN_GAP
+  const wait = wakes ? [WAIT_IN_GAP, WAIT_FOR_WAKING] : [WAIT_IN_GAP]
+  const skipMiddlewares = [
+    ...wait.map((rule) => `${rule} ${isResumed}`),
+    ...['http-request', 'http-response', 'http-after-response'].map((phase) => `${phase} allow if ${isResumed}`),
+  ]
   return {
-    before: [
-      'log ring@requests local0',
-      ...wait.map((rule) => `${rule} ${isResumed}`),
-      ...['http-request', 'http-response', 'http-after-response'].map((phase) => `${phase} allow if ${isResumed}`),
-    ],
+    before: [...(wakes ? ['log ring@requests local0'] : []), ...(hasMiddlewares ? skipMiddlewares : [])],
     after: [
       ...wait,
-      `http-request allow if ${isHandedOver}`,
       `use-server ${HANDOVER_SERVER} if ${isHandedOver}`,
-      `server ${HANDOVER_SERVER} unix@${socketFile('internal')} weight 0 max-reuse 0${scheme === 'h2c' ? ' proto h2' : ''}`,
+      `server ${HANDOVER_SERVER} unix@${socketFile('internal')} weight 0 max-reuse 0${isH2c ? ' proto h2' : ''}`,
     ],
   }
 }
+
+const hasRegularGaps = ({ targets }: Route): boolean => targets.some(({ hasGaps }) => hasGaps)
 
 /**
  * Node.js and Apache close idle connections after five seconds. HAProxy closes its idle connections to tasks sooner, so
@@ -83,10 +81,10 @@ const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 
 /**
  * The requests of a gap leave many idle connections to a task that is busy. gunicorn closes those after two seconds, also
- * if the next request has just arrived. So these routes open a connection for each request, as nginx does.
+ * if the next request has just arrived. So routes with a gap in each update open a connection for each request, as nginx does.
  */
 function reuseOptions(route: Route): readonly string[] {
-  const holdsInGaps = waitsForTasks(route) && !scalesToZero(route)
+  const holdsInGaps = hasRegularGaps(route) && !scalesToZero(route)
   return holdsInGaps && route.balancer?.scheme === 'http' ? ['option http-server-close'] : []
 }
 
@@ -102,7 +100,7 @@ function protocolOptions({ scheme, transport: { verifies, serverName, offersHttp
 
 /** The profile of a route without any option. */
 export const PLAIN_PROFILE = withKey({
-  lines: [...SAMPLING, ...NO_REPETITION],
+  lines: [...SAMPLING, ...NO_REPETITION, ...waitingRules({}).after],
   sections: [],
   serverOptions: POOL,
   isChecked: false,
@@ -117,7 +115,7 @@ export function toProfile(route: Route): Profile {
   const inputs = [
     route.balancer,
     scalesToZero(route),
-    waitsForTasks(route),
+    hasRegularGaps(route),
     route.middlewares.length,
     ...route.middlewares,
   ]
@@ -132,15 +130,19 @@ function newProfile(route: Route): Profile {
   const { balancer, router } = route
   const rules = route.middlewares.map(rulesOf)
   const check = checkOptions(balancer, scalesToZero(route))
-  const waiting = balancer !== undefined && waitsForTasks(route) ? waitingRules(route, balancer) : undefined
+  const waiting = waitingRules({
+    wakes: scalesToZero(route),
+    hasMiddlewares: rules.length > 0,
+    isH2c: balancer?.scheme === 'h2c',
+  })
   return withKey({
     lines: [
       ...(router.accessLog ? [] : SAMPLING),
       ...NO_REPETITION,
       ...reuseOptions(route),
-      ...(waiting?.before ?? []),
+      ...waiting.before,
       ...rules.flatMap(({ request = [] }) => request),
-      ...(waiting?.after ?? []),
+      ...waiting.after,
       ...rules.toReversed().flatMap(({ response = [] }) => response),
       ...(balancer === undefined ? [] : balancerLines(balancer)),
     ],

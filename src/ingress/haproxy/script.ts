@@ -9,8 +9,17 @@ export const BUFFER_BYTES = 32_768
 /** The log line with which the script says that a request has started to wait. */
 export const WAITING_LINE = 'waiting'
 
+/** During a planned gap, the route table has its deadline under the backend's name, followed by this. */
+export const GAP = ':gap?'
+
 /** Returns the script. `internalSocket` is where it sends its own requests. */
-export const script = (internalSocket: string): string => `local INTERNAL_SOCKET = "unix@${internalSocket}"\n${BODY}`
+export function script(internalSocket: string, tableFile: string): string {
+  return [
+    `local INTERNAL_SOCKET = "unix@${internalSocket}"`,
+    `local ROUTE_TABLE = Map.new("${tableFile}", Map._beg)`,
+    BODY,
+  ].join('\n')
+}
 
 const BODY = String.raw`
 local function now_ms()
@@ -67,28 +76,35 @@ end)
 
 -- Waiting for a task ------------------------------------------------------------------------------------------------
 
-local WAIT_LIMIT_MS = 60000 -- Then the client gets 503.
+local WAIT_LIMIT_MS = 60000 -- Then the request goes on. Without a task, the client gets 503.
 -- An action is not told when its client goes away. So each request renews its entry, and old entries do not count.
 local waiting = setmetatable({}, { __mode = "k" })
 
-core.register_action("wait_for_task", { "http-req" }, function(txn)
+local function hold(txn, must_wait, log_line)
   local request = { backend = txn:get_var("txn.route"):match("^[^:]+") }
-  local waited_ms = 0
-  local gap_deadline = txn:get_var("txn.gap_deadline")
-  local limit_ms = gap_deadline and math.min(tonumber(gap_deadline) - now_ms(), WAIT_LIMIT_MS) or WAIT_LIMIT_MS
-  waiting[request] = now_ms()
-  if not gap_deadline then txn:Info("${WAITING_LINE}") end
-  while waited_ms < limit_ms and txn.f:nbsrv(request.backend) == 0 and txn.sf:stopping() == "0" do
+  local waited_ms, began_ms = 0, now_ms()
+  waiting[request] = began_ms
+  if log_line then txn:Info(log_line) end
+  while waited_ms < WAIT_LIMIT_MS and must_wait(request.backend) and txn.sf:stopping() == "0" do
     local pause_ms = waited_ms < 1000 and 5 or 100
     core.msleep(pause_ms)
     waited_ms = waited_ms + pause_ms
     waiting[request] = now_ms()
   end
   waiting[request] = nil
+  txn:set_var("txn.held_ms", (txn:get_var("txn.held_ms") or 0) + math.max(0, now_ms() - began_ms))
   if txn.sf:stopping() == "1" then
     txn.http:req_set_header("essaim-route", txn:get_var("txn.route"):match("[^:]+$"))
     txn:set_var("txn.handed_over", true)
   end
+end
+
+core.register_action("wait_for_task", { "http-req" }, function(txn)
+  hold(txn, function(backend) return txn.f:nbsrv(backend) == 0 end, "${WAITING_LINE}")
+end)
+
+core.register_action("wait_in_gap", { "http-req" }, function(txn)
+  hold(txn, function(backend) return now_ms() < tonumber(ROUTE_TABLE:lookup(backend .. "${GAP}") or 0) end)
 end)
 
 core.register_cli({ "waiting" }, "waiting : name the backend of each waiting request", function(applet)

@@ -11,6 +11,7 @@ import type { ReadView } from '../store/index.ts'
 import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import type { TagQueries } from './tag-queries.ts'
+import { withChosenOrder } from '../task-rules/start-first.ts'
 
 /** Further checks wait, so that a new leader does not flood a registry. */
 const CHECKS_AT_ONCE = 8
@@ -113,7 +114,7 @@ function decideImage(service: Service, check: Check | undefined, view: ReadView,
   if (service.scaling && [...view.tasks({ serviceId: service.id })].every(isRemoved)) return service
   const specVersion = nextSpecVersion(service, view.index)
   const status = { answeredRequests, triedImage: image, specVersion, message: `updated to ${image}` }
-  return withStatus(withImage(service, image, specVersion), status)
+  return withStatus(withChosenOrder(view, withImage(service, image, specVersion)), status)
 }
 
 /** Returns true if the check found an image that the service neither runs nor was rolled back from. */

@@ -28,6 +28,7 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../task-rules/same-spec.ts'
+import { withChosenOrder } from '../task-rules/start-first.ts'
 import { createdAtMs } from '../task-rules/task-life.ts'
 import { effectiveMode, isJobMode, nextSpecVersion } from '../service-state.ts'
 import { removeService, writeService, type SpecChange } from '../service-versions.ts'
@@ -131,7 +132,7 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
 }
 
 type ValidSpec = ServiceSpec & { readonly task: TaskSpec }
-type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom'>
+type ServiceUpdate = Pick<UpdateServiceRequest, 'spec' | 'rollback' | 'toVersion' | 'registryAuthFrom' | 'choosesOrder'>
 
 /** Checks a new service against the other objects, and creates it. Returns warnings. Writes nothing if it throws. */
 export function addService(
@@ -179,7 +180,8 @@ export function changeService(
         ...ignoredReplicas(service, next),
         ...(kept?.warnings ?? []),
       ]
-  const permitted = withEmptyStart(view, withNeededSharing(view, next))
+  const ordered = request.choosesOrder === true ? withChosenOrder(view, next) : next
+  const permitted = withEmptyStart(view, withNeededSharing(view, ordered))
   const updated = withNextIteration(withStatuses(permitted, atMs), atMs)
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)
   return warnings

@@ -3,8 +3,9 @@
  * error can contain text that its container or a registry has chosen. Pure.
  */
 import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
-import { NodeDescription, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { NodeDescription, TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'
 import { invalidArgument, type EssaimError } from '../../shared/base/errors.ts'
+import { WHOLE_STACK_LEVEL } from '../../shared/base/feature-level.ts'
 import { findSecretValues, toPlainText, toSafeText } from '../../shared/base/safe-text.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { toStoredCause } from '../causes.ts'
@@ -13,6 +14,8 @@ import type { ReadView } from '../store/contract.ts'
 /** Longer messages and errors are cut. */
 const MAX_TEXT_LENGTH = 4_096
 const MAX_NAME_LENGTH = 255
+/** Further services that a task connects to are dropped. */
+const MAX_LINKS = 100
 /** Enough for the 2,000 volumes that a node reports, with the longest names. The node must fit into a transaction. */
 const MAX_DESCRIPTION_BYTES = 640 * 1024
 /** The end of the year 9999. Clients cannot read a list of tasks with a later time. */
@@ -54,7 +57,14 @@ function bounded(view: ReadView, status: TaskStatus, task: Task): TaskStatus {
       .slice(0, task.endpoint?.ports.length ?? 0)
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
     appliedBy: '',
+    ...(status.links && { links: boundLinks(view, status.links) }),
   }
+}
+
+function boundLinks(view: ReadView, links: TaskLinks): TaskLinks | undefined {
+  if ((view.cluster()?.featureLevel ?? 0) < WHOLE_STACK_LEVEL) return undefined
+  const serviceIds = links.serviceIds.slice(0, MAX_LINKS).filter((id) => view.get('service', id) !== undefined)
+  return { ...links, serviceIds }
 }
 
 /** A task's error ends up in the logs of CI jobs. A driver or a plugin may quote these values of its spec there. */

@@ -1,12 +1,15 @@
 /**
  * Stops draining tasks. Their endpoints have already left the load balancers. When every node with a session has
  * applied that, or after two seconds, the task gets the desired state that stops it.
+ * The phases of a `Handover` wait for the nodes in the same way.
  */
-import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { HandoverPhase, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { FINISH_TIMEOUT_MS } from '../../shared/base/running-requests.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
-import { isDead, isLost } from '../task-rules/task-life.ts'
+import type { StoreStep } from './steps.ts'
+import { isDead, isLost, stateOf } from '../task-rules/task-life.ts'
 
 /** Time limit for the nodes to apply the change. A node that does not answer must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000
@@ -27,39 +30,53 @@ export interface DrainInput {
   readonly nowMs: number
 }
 
-function isDraining(task: Task): boolean {
-  return task.draining && task.desiredState <= TaskState.COMPLETE
+function awaitsNodes(task: Task): boolean {
+  if (task.desiredState > TaskState.COMPLETE) return false
+  return task.draining || (task.handover?.phase === HandoverPhase.JOINING && stateOf(task) === TaskState.RUNNING)
 }
 
 export function decideDrain({ task, nodeLost, programmed, nowMs }: DrainInput): KeyedDecision {
-  if (!isDraining(task)) return { steps: [] }
-  const limitMs = task.drainingSinceMs + DRAIN_LIMIT_MS
+  if (!awaitsNodes(task)) return { steps: [] }
+  const limitMs = findDeadlineMs(task)
   if (!programmed && !nodeLost && !isDead(task) && nowMs < limitMs) return { steps: [], wakeAtMs: limitMs }
-  const state = task.drainTo > TaskState.COMPLETE ? task.drainTo : TaskState.SHUTDOWN
-  return { steps: [{ type: 'desire', taskId: task.id, state }] }
+  return { steps: [toNextStep(task)] }
+}
+
+function findDeadlineMs({ draining, drainingSinceMs, handover, status }: Task): number {
+  if (!draining) return (status?.appliedAtMs ?? 0) + DRAIN_LIMIT_MS
+  const awaitsRequests = handover !== undefined && handover.phase !== HandoverPhase.LEAVING
+  return drainingSinceMs + DRAIN_LIMIT_MS + (awaitsRequests ? FINISH_TIMEOUT_MS : 0)
+}
+
+function toNextStep({ id: taskId, draining, drainTo, handover }: Task): StoreStep {
+  if (!draining) return { type: 'handover', taskId, handover: undefined }
+  if (handover?.phase === HandoverPhase.LEAVING)
+    return { type: 'handover', taskId, handover: { ...handover, phase: HandoverPhase.FINISHING } }
+  return { type: 'desire', taskId, state: drainTo > TaskState.COMPLETE ? drainTo : TaskState.SHUTDOWN }
 }
 
 export function createDrainLoop(components: LoopComponents & { readonly programmed: DrainTracker }): LeaderLoop {
   const { programmed } = components
-  /** Draining tasks, in the order of the store index at which each left the load balancers. */
+  /** The waiting tasks, in the order of the store index that the nodes must apply. */
   const draining = new Map<string, number>()
   return createKeyedLoop(components, {
     name: 'drain',
     *initial(view) {
       draining.clear()
-      const tasks = [...view.list('task')].filter(isDraining).sort((left, right) => indexOf(left) - indexOf(right))
+      const tasks = [...view.list('task')].filter(awaitsNodes).sort((left, right) => indexOf(left) - indexOf(right))
       for (const task of tasks) {
         draining.set(task.id, indexOf(task))
         yield task.id
       }
     },
-    follow({ kind, type, object }, _view, mark) {
+    follow({ kind, type, object, previous }, _view, mark) {
       if (kind !== 'task') return
       const task = object as Task
-      if (type === 'remove' || !isDraining(task)) {
+      if (type === 'remove' || !awaitsNodes(task)) {
         draining.delete(task.id)
         return
       }
+      if (task.handover?.phase !== (previous as Task | undefined)?.handover?.phase) draining.delete(task.id)
       if (!draining.has(task.id)) draining.set(task.id, indexOf(task))
       mark(task.id)
     },
@@ -67,7 +84,7 @@ export function createDrainLoop(components: LoopComponents & { readonly programm
       const task = view.get('task', key)
       if (task === undefined) return { steps: [] }
       const nodeLost = isLost(view.get('node', task.nodeId))
-      const index = draining.get(key) ?? indexOf(task)
+      const index = Math.min(draining.get(key) ?? Infinity, indexOf(task))
       // A negative index is a provisional version: the change that set `draining` is not committed yet, so no node can
       // have applied it.
       return decideDrain({ task, nodeLost, programmed: index >= 0 && programmed.allProgrammedSince(index), nowMs })

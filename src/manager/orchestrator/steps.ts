@@ -1,10 +1,11 @@
 /** The changes that the orchestrators decide on, and their execution in a store transaction. */
-import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import { toStoredCause, withStorableCause } from '../causes.ts'
 import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { writeService } from '../service-versions.ts'
+import { planLeaving, withJoining } from './handover.ts'
 
 export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
@@ -12,6 +13,8 @@ export type StoreStep =
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
   /** Removes the task from the load balancers. The drain loop later sets the desired state `to`. */
   | { readonly type: 'drain'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
+  /** Begins the next phase of the task's handover, or ends it. */
+  | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
   /** Sets a state that only managers set: REJECTED or ORPHANED. */
   | {
       readonly type: 'declare'
@@ -29,7 +32,7 @@ export type StoreStep =
 type Executors = { readonly [T in StoreStep['type']]: (view: WriteView, step: Extract<StoreStep, { type: T }>) => void }
 
 const EXECUTORS: Executors = {
-  create: (view, { task }) => view.create('task', task),
+  create: (view, { task }) => view.create('task', withJoining(view, task)),
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => (task.desiredState === state ? task : { ...task, desiredState: state }))
   },
@@ -39,7 +42,11 @@ const EXECUTORS: Executors = {
       draining: true,
       drainTo: to,
       drainingSinceMs: task.draining ? task.drainingSinceMs : nowMs,
+      handover: task.draining ? task.handover : planLeaving(view, task, to),
     }))
+  },
+  handover(view, { taskId, handover }) {
+    changeTask(view, taskId, (task) => ({ ...task, handover }))
   },
   declare(view, { taskId, state, message, error, cause, nowMs }) {
     changeTask(view, taskId, (task) => ({

@@ -106,20 +106,14 @@ function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Moun
   ]
 }
 
+/** Other files get no warning: both tasks run on the volume's node, where uploads and SQLite can be shared. */
 function warnOfStartFirst(service: Service, guarded: readonly Mount[]): readonly string[] {
   const { update, rollback } = service.spec ?? {}
   if (![update, rollback].some((config) => config?.order === UpdateOrder.START_FIRST)) return []
-  if (guarded.length > 0)
-    return [
-      `the order stop-first is used instead of start-first, because two servers would damage the database in ${listSources(guarded)}`,
-    ]
-  return listWritten(service)
-    .slice(0, 1)
-    .map(
-      ({ source }) =>
-        `with the order start-first, the old and the new task write to volume ${source} at the same time, which ` +
-        'damages a database; use stop-first unless the application allows this',
-    )
+  if (guarded.length === 0) return []
+  return [
+    `the order stop-first is used instead of start-first, because two servers would damage the database in ${listSources(guarded)}`,
+  ]
 }
 
 /**

@@ -26,6 +26,8 @@ export interface DnsSource {
   /** Returns the current sandbox; undefined when it was removed. */
   sandbox(containerId: string): SandboxRecord | undefined
   names(): NameTable
+  /** See `NetworkPlane.onLookup`. */
+  resolved?(taskId: string, address: string): void
   /** Returns the upstream servers. Returns none when the container has no access outside. */
   upstreams(sandbox: SandboxRecord): readonly string[]
   /** Returns the address from which to ask a server, if it needs a certain one. */
@@ -140,6 +142,8 @@ export class DnsServer {
       })
       if (answer !== 'forward') {
         send(encodeAnswer(answer, query, transport))
+        const [first] = answer.answers ?? []
+        if (first?.type === 'A') this.#source.resolved?.(sandbox.taskId, first.data)
         return
       }
       const servers = this.#source.upstreams(sandbox)

@@ -21,6 +21,7 @@ export const CONDITIONS_LEVEL = 9
 /** Needed for estimates, for moves and evictions under memory pressure, and for the setting that turns those off. */
 export const ESTIMATES_LEVEL = 9
 /** Needed for `HttpService.stage`. An earlier leader would take the counts of a stage for those of a task. */
+/** Needed for `HttpService.stage`, which an earlier leader misreads, and for `TaskLinks` and `Handover`, which it drops. */
 export const WHOLE_STACK_LEVEL = 9
 
 /** Needed for the dates in `Meta`, which an earlier build drops. */

@@ -118,6 +118,7 @@ export function containerController(components: ControllerComponents, task: () =
     remove: () => controller.remove(),
     facts: () => controller.facts(),
     isAlive: () => controller.isAlive(),
+    listens: () => controller.listens(),
     counters: () => controller.counters(),
     logs: (options, signal) => controller.logs(options, signal),
   }
@@ -323,17 +324,26 @@ class ContainerController {
   }
 
   async untilListening(signal: AbortSignal, explain: (reason: string) => void): Promise<void> {
-    const ports = this.#task().readyPorts?.ports
-    if (ports === undefined || ((await this.#existing()).State.Health?.Status ?? 'none') !== 'none') return
-    const listeners = async (): Promise<readonly TcpListener[] | undefined> => {
-      const { State: state } = await this.#existing()
-      return state.Running ? listTcpListeners(state.Pid) : undefined
-    }
+    const { readyPorts, awaitsAnyPort } = this.#task()
+    if (readyPorts === undefined && awaitsAnyPort !== true) return
+    if (((await this.#existing()).State.Health?.Status ?? 'none') !== 'none') return
+    const ports = readyPorts?.ports ?? []
+    const listeners = () => this.#listListeners()
     if (await untilListening({ clock: this.#components.clock, ports, listeners, explain }, signal)) return
     const { Id: id, State: state } = await this.#existing()
     if (state.ExitCode !== 0) throw toExitError(await this.#exitOf(id, { exitCode: state.ExitCode }))
-    const error = `ended before it accepted connections on port ${ports.join(' or ')}`
+    const error = `ended before it accepted connections${readyPorts ? ` on port ${ports.join(' or ')}` : ''}`
     throw toExitError({ exitCode: 0, error, cause: { code: 'ended-early' } })
+  }
+
+  /** Returns undefined if the container does not run. */
+  async #listListeners(): Promise<readonly TcpListener[] | undefined> {
+    const { State: state } = await this.#existing()
+    return state.Running ? listTcpListeners(state.Pid) : undefined
+  }
+
+  async listens(): Promise<boolean> {
+    return (await this.#listListeners())?.some(({ isLoopback }) => !isLoopback) === true
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {

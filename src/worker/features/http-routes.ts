@@ -14,7 +14,10 @@ export function httpRoutes(proxy: AssignedProxy): CreateWorkerFeature {
         const items = context.assigned()
         if (items !== undefined && wakesService(items, changes)) void assign()
       },
-      programmed: assign,
+      async programmed() {
+        await assign()
+        await proxy.untilRequestsFinish()
+      },
       silentNodesChanged: () => void assign(),
       leave: () => proxy.assign(undefined),
     }

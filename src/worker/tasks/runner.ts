@@ -1,5 +1,5 @@
 /** Takes one task through its states, with the controller of an executor. */
-import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
@@ -109,6 +109,16 @@ export class TaskRunner {
     }
     this.#status = { ...this.#status, isConfirmed: true }
     this.#components.report(id, this.#status)
+  }
+
+  /** Adds observations to the status, and reports it if they are new. */
+  addLinks(observed: Partial<TaskLinks>): void {
+    const known = this.#status.links ?? { serviceIds: [] }
+    const listens = observed.listens ?? known.listens
+    const serviceIds = [...new Set([...known.serviceIds, ...(observed.serviceIds ?? [])])]
+    if (listens === known.listens && serviceIds.length === known.serviceIds.length) return
+    this.#status = { ...this.#status, links: { listens, serviceIds } }
+    this.#components.report(this.#task.id, this.#status)
   }
 
   /** Stops managing the task. Its container keeps running. */
@@ -243,6 +253,7 @@ export class TaskRunner {
       ...(outcome.cause && { cause: outcome.cause }),
       container: facts.container ?? this.#status.container,
       ports: facts.ports,
+      ...(this.#status.links && { links: this.#status.links }),
       appliedBy: this.#components.nodeId,
       appliedAtMs: nowMs,
     }
@@ -256,6 +267,7 @@ export class TaskRunner {
  */
 function isOutdated(stored: TaskStatus | undefined, own: TaskStatus): boolean {
   if (stored?.state !== own.state) return (stored?.state ?? 0) < own.state
+  if (own.links?.listens !== undefined && stored.links?.listens === undefined) return true
   return own.container !== undefined && stored.container?.containerId !== own.container.containerId
 }
 

@@ -1,7 +1,7 @@
 /** Requests that wait in the real HAProxy: for their answer, or for a task. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
@@ -63,16 +63,16 @@ test('requests wait until their response begins, their client leaves, or their t
   await expect({ waiting: 0, held: 2 })
 })
 
-const WITH_GAPS = routed('app', {}, { hasGaps: true })
-const WITHOUT_TASK = { ...WITH_GAPS, addresses: [] }
+const WITH_TASK = routed('app')
+const WITHOUT_TASK = { ...WITH_TASK, addresses: [] }
 
 test('requests wait in a planned gap, also when the proxy is replaced, but not after a crash', async () => {
   await using node = new TestProxy()
-  await node.serve([WITH_GAPS])
+  await node.serve([WITH_TASK])
   await node.serve([WITHOUT_TASK])
   assert.equal((await visit('http://app.test/')).status, 503)
 
-  await node.serve([WITH_GAPS])
+  await node.serve([WITH_TASK])
   const { pid } = node
   await node.serve([WITHOUT_TASK], { replacing: new Set(['app']) })
   assert.equal(node.pid, pid)
@@ -82,20 +82,44 @@ test('requests wait in a planned gap, also when the proxy is replaced, but not a
   const other = routed('other', { 'routers.other.rule': 'Method(`PUT`)' })
   await node.serve([WITHOUT_TASK, other])
   assert.notEqual(node.pid, pid)
-  await node.serve([WITH_GAPS, other])
+  await node.serve([WITH_TASK, other])
   const answers = (await Promise.all(held)).map(({ status, body }) => `${status} ${body}`)
   assert.deepEqual(answers, ['200 ', `200 ${upload.length}`])
 })
 
 test('a gap holds a thousand requests, and refuses the rest', async () => {
   await using node = new TestProxy()
-  await node.serve([WITH_GAPS])
+  await node.serve([WITH_TASK])
   await node.serve([{ ...WITHOUT_TASK, suspended: true }])
   const statuses: number[] = []
   const visits = Array.from({ length: 1_020 }, async () => statuses.push((await visit('http://app.test/')).status))
   await eventually('the refusals', async () => statuses.length >= 20)
   assert.deepEqual(new Set(statuses), new Set([503]))
-  await node.serve([WITH_GAPS])
+  await node.serve([WITH_TASK])
   await Promise.all(visits)
   assert.ok(statuses.filter((status) => status === 200).length > 990)
+})
+
+test('when a needed service pauses, running requests finish, and new ones are held and count as slow', async () => {
+  await using node = new TestProxy()
+  const needing = (isPausing: boolean) => {
+    const need = { serviceId: 'db', isServing: false, isPausing, finishingTaskIds: isPausing ? ['db.1'] : [] }
+    return [routed('app', {}, { needs: { services: [need] } })]
+  }
+  await node.serve(needing(false))
+  const running = visit('http://app.test/slow')
+  const [, response] = (await once(application, 'request')) as [unknown, ServerResponse]
+  await node.serve(needing(true))
+  const held = visit('http://app.test/')
+  await node.proxy.untilRequestsFinish()
+  assert.ok(response.writableEnded)
+
+  await node.serve(needing(false))
+  assert.equal(await Promise.race([held, sleep(1_000, 'held')]), 'held')
+  await node.serve([routed('app')])
+  assert.deepEqual([(await running).status, (await held).status], [200, 200])
+  await eventually('two slow requests', async () => {
+    const slow = (await node.proxy.report()).Routes[0]!.Latencies.filter(([ms]) => ms >= 900)
+    return slow.reduce((sum, [, count]) => sum + count, 0) === 2
+  })
 })

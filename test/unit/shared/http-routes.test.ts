@@ -245,7 +245,7 @@ test('no value of a label throws, or adds a line to the configuration', () => {
 
 test('sampled requests count with their weight, for one minute', () => {
   const meter = new RouteMeter()
-  const request = { durationMs: 0, bytes: 0, client: '', server: '', method: '', url: '' }
+  const request = { heldMs: 0, durationMs: 0, bytes: 0, client: '', server: '', method: '', url: '' }
   meter.record('r', { ...request, weight: 95, status: 200, latencyMs: 3 }, 0)
   meter.record('r', { ...request, weight: 5, status: 502, latencyMs: 1_234 }, 20_000)
   const { RequestsPerSecond, ErrorsPerSecond, Latencies } = meter.figures('r', 50_000)

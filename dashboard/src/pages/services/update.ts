@@ -15,7 +15,7 @@ export async function update(
   const params = { id: ID }
   const { Spec, Version } = await api.call('GET /services/{id}', { params })
   // Otherwise a service with a bare tag would get today's image.
-  const query = { version: Version.Index, rollback, resolveImage: resolvesImage ? undefined : '0' }
+  const query = { version: Version.Index, rollback, chooseOrder: '1', resolveImage: resolvesImage ? undefined : '0' }
   const reply = await api.call('POST /services/{id}/update', { params, query, body: change(Spec) })
   return reply?.Warnings?.join(' ') || undefined
 }

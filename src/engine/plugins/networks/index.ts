@@ -66,6 +66,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     renameSandbox: plane.renameSandbox.bind(plane),
     applyCluster: plane.applyCluster.bind(plane),
     reaches: plane.reaches.bind(plane),
+    onLookup: plane.onLookup.bind(plane),
     onProgrammed: plane.onProgrammed.bind(plane),
     notices: plane.notices.bind(plane),
     tunnelKey: plane.tunnelKey.bind(plane),

@@ -63,7 +63,7 @@ export class AssignmentBoard {
       for (const network of view.list('network')) if (network.spec?.ingress === true) this.#ingressId = network.id
       for (const node of view.list('node')) this.#setNode(node.id, node)
       for (const service of view.list('service')) if (meshPorts(service).length > 0) this.#meshServices.add(service.id)
-      this.#http.refresh(view)
+      this.#http.load(view)
       this.#addresses.load(view)
     })
     this.#refreshSubnets()
@@ -142,7 +142,7 @@ export class AssignmentBoard {
 
   apply(commit: Commit): void {
     for (const change of commit.changes) this.#applyChange(change)
-    if (commit.changes.some(HttpChannel.dependsOn)) {
+    if (this.#http.follow(commit.changes)) {
       const changes = this.#store.view((view) => this.#http.refresh(view))
       for (const feed of this.#feeds.values()) this.#sendHttp(feed, changes)
     }

@@ -4,11 +4,13 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'
+import type { Task } from '../../../../proto/gen/objects.ts'
 import { WHOLE_STACK_LEVEL } from '../../../shared/base/feature-level.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
 import { httpListeners, httpServices } from '../../http-services.ts'
 import { findStage } from '../../release-stages.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
+import { Handovers } from './handovers.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
 export type KeyedChange = readonly [key: string, change: AssignmentChange]
@@ -18,10 +20,22 @@ const LISTENERS_KEY = 'http'
 export class HttpChannel {
   #items: ReadonlyMap<string, Item> = new Map()
   #dashboardDomain = ''
+  readonly #handovers = new Handovers()
 
-  /** Tasks reach the proxies as endpoints of the ingress network, and not through this channel. */
-  static dependsOn({ kind }: Change): boolean {
-    return kind !== 'task' && kind !== 'node' && kind !== 'network' && kind !== 'config'
+  /** Reads the store for the first time. */
+  load(view: ReadView): void {
+    for (const task of view.list('task')) this.#handovers.follow(task)
+    this.refresh(view)
+  }
+
+  /** Call this with each commit. Returns true if `refresh` is due. */
+  follow(changes: readonly Change[]): boolean {
+    const relevant = changes.filter(({ kind, object }) => {
+      // A route's own tasks reach the proxies as endpoints of the ingress network, and not through this channel.
+      if (kind === 'task') return this.#handovers.follow(object as Task)
+      return kind !== 'node' && kind !== 'network' && kind !== 'config'
+    })
+    return relevant.length > 0
   }
 
   get isEnabled(): boolean {
@@ -48,7 +62,7 @@ export class HttpChannel {
   refresh(view: ReadView): readonly KeyedChange[] {
     const before = this.#items
     const domainBefore = this.#dashboardDomain
-    this.#items = new Map(itemsOf(view))
+    this.#items = new Map(itemsOf(view, this.#handovers.refresh(view)))
     this.#dashboardDomain = view.cluster()?.api?.dashboardDomain ?? ''
     const isChanged = ([key, { item }]: KeyedChange): boolean =>
       domainBefore !== this.#dashboardDomain || !isDeepStrictEqual(item?.value, before.get(key)?.value)
@@ -60,12 +74,15 @@ export class HttpChannel {
   }
 }
 
-function* itemsOf(view: ReadView): Iterable<readonly [string, Item]> {
+function* itemsOf(view: ReadView, needs: ReturnType<Handovers['refresh']>): Iterable<readonly [string, Item]> {
   const listeners = httpListeners(view)
   if (listeners === undefined) return
   yield [LISTENERS_KEY, { $case: 'httpListeners', value: listeners }]
-  for (const service of httpServices(view))
-    yield [`http-service:${service.id}`, { $case: 'httpService', value: withStage(view, service) }]
+  for (const service of httpServices(view)) {
+    const services = needs.get(service.id)
+    const value = withStage(view, services ? { ...service, needs: { services } } : service)
+    yield [`http-service:${service.id}`, { $case: 'httpService', value }]
+  }
   for (const value of servedCertificates(view))
     yield [`http-certificate:${value.id}`, { $case: 'httpCertificate', value }]
   for (const value of pendingChallenges(view))

@@ -1,4 +1,5 @@
 /** The changes that the leader's dispatcher writes to the store: task statuses and node states. */
+import { isDeepStrictEqual } from 'node:util'
 import type { TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { NodeDescription, type NodeState, type TaskStatus, type NodeCondition } from '../../../../proto/gen/objects.ts'
 import { toStorableDescription } from '../../causes.ts'
@@ -23,13 +24,20 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   if (task === undefined || status === undefined) return 'task-gone'
   if (task.nodeId !== nodeId) return 'not-its-task'
   const current = task.status
+  // A node that has lost its database no longer knows them.
+  const links = status.links ?? current?.links
   if (current !== undefined && !isNewStatus(current, status)) {
-    if (status.isConfirmed !== true || current.isConfirmed === true) return 'no-news'
+    const { isConfirmed } = status
+    const amended = { ...current, ...(isConfirmed && { isConfirmed }), ...(links && { links }) }
+    if (isDeepStrictEqual(amended, current)) return 'no-news'
     // The time of the status stays that of the task's start.
-    view.update('task', { ...task, status: { ...current, isConfirmed: true } })
+    view.update('task', { ...task, status: amended })
     return 'written'
   }
-  view.update('task', { ...task, status: { ...status, appliedBy: nodeId, appliedAtMs: nowMs } })
+  view.update('task', {
+    ...task,
+    status: { ...status, ...(links && { links }), appliedBy: nodeId, appliedAtMs: nowMs },
+  })
   return 'written'
 }
 

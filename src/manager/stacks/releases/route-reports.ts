@@ -4,7 +4,7 @@ import { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { hasRoutes } from '../../http-services.ts'
 import { findPhase, findStage } from '../../release-stages.ts'
-import { sortByNeeds } from './order.ts'
+import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { listReleases } from './records.ts'
 import type { Run } from './run.ts'
 import { TrafficMemory, type TaskReport } from './traffic-memory.ts'
@@ -66,7 +66,8 @@ export function measureStageMs({ release, memory, nowMs }: Run): number {
  */
 export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | undefined {
   const steps = run.release.steps.filter(({ kind, watched }) => kind === StepKind.UPDATE && watched)
-  const nearestFirst = sortByNeeds([nameOf(routed)], (name) => run.entryOf(name).dependsOn).toReversed()
+  if (steps.length < 2) return steps[0]
+  const nearestFirst = [routed, ...listNeededServices(run.view, routed)].map(nameOf)
   const needed = nearestFirst.flatMap((name) => steps.filter((step) => step.name === name))
   return needed[0] ?? steps.at(-1)
 }

@@ -11,6 +11,7 @@ import { judgeStart, judgeStep } from './judge.ts'
 import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
 import { lacksDependency } from './outages.ts'
+import { notePause } from './pauses.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from './records.ts'
@@ -85,7 +86,10 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
   if (tolerated !== undefined) {
     run.end(step, StepState.FAILED)
     run.note(`${formatPublicCause(tolerated)}; the release continues, as the update_config of ${step.name} allows`)
-  } else if (!hasEnded(step) && isSettled(census)) run.end(step)
+  } else if (!hasEnded(step) && isSettled(census)) {
+    run.end(step)
+    notePause(run, step, service)
+  }
   return CONTINUE
 }
 

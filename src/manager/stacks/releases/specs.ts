@@ -1,9 +1,8 @@
 /** Reads and changes parts of service specs. Pure. */
-import { PublishMode, type ContainerSpec, type Service, type ServiceSpec } from '../../../../proto/gen/objects.ts'
+import type { ContainerSpec, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseFieldChange } from '../../../shared/api-types/releases.ts'
 import { IMAGE_LABEL } from '../../../shared/base/stack-labels.ts'
 import { compareSpecs, type SpecDifference } from '../../../shared/compose/spec-changes.ts'
-import { wantsRoutes } from '../../../shared/http-routes/index.ts'
 import { withDefaults } from '../../../shared/service-spec/defaults.ts'
 import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { parsePolicies } from '../../automation/policy.ts'
@@ -44,13 +43,6 @@ export function replicasOf(spec: ServiceSpec | undefined): number | undefined {
 export function withManualScaling(spec: ServiceSpec, deployed?: ServiceSpec, current?: ServiceSpec): ServiceSpec {
   const [wanted, then, now] = [spec, deployed, current].map(replicasOf)
   return [wanted, then, now].includes(undefined) || then === now ? spec : { ...spec, mode: current?.mode }
-}
-
-/** Returns true if the service takes requests, and a second task in its slot can do no harm. */
-export function mayStartFirst({ annotations, endpoint, task }: ServiceSpec): boolean {
-  const ports = endpoint?.ports ?? []
-  if (writableMounts(task).length > 0 || ports.some(({ mode }) => mode === PublishMode.HOST)) return false
-  return ports.length > 0 || wantsRoutes(annotations?.labels ?? {})
 }
 
 /** Returns true if both write to the same volume or host folder. */

@@ -25,10 +25,11 @@ import { validateServiceSpec } from '../../control/validate/service.ts'
 import { containerOf } from '../../service-state.ts'
 import { removeService, type SpecChange } from '../../service-versions.ts'
 import type { WriteView } from '../../store/index.ts'
+import { mayStartFirst } from '../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../volumes/index.ts'
 import { STACK_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findService, listServices } from './records.ts'
-import { mayStartFirst, runsOnce } from './specs.ts'
+import { runsOnce } from './specs.ts'
 
 export interface Writer {
   /** The whole store. */
@@ -81,8 +82,8 @@ export function deployService(
     : addService(actor.view, id, spec, causeOf(writer, 'created'), findStackTraits(writer))
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
-  const stored = view.get('service', id)?.spec ?? spec
-  const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(stored)
+  const stored = find(view, 'service', id)
+  const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(view, stored)
   const service = amend(view, id, ({ specVersion }) => ({ startFirstVersion: startsFirst ? specVersion : undefined }))
   return { service, warnings }
 }
@@ -132,9 +133,10 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     return amend(view, id, ({ jobStatus }) => ({ jobStatus: stopped(spec, jobStatus) }))
   }
   changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)
-  const wasStartFirst = entry.hasOrder ? spec.update?.order === UpdateOrder.START_FIRST : mayStartFirst(spec)
-  const startsFirst =
-    !entry.hasRollbackOrder && !entry.lacksMemory && wasStartFirst && mayStartFirst(current.spec ?? spec)
+  const wasStartFirst = entry.hasOrder
+    ? spec.update?.order === UpdateOrder.START_FIRST
+    : mayStartFirst(view, { ...current, spec })
+  const startsFirst = !entry.hasRollbackOrder && !entry.lacksMemory && wasStartFirst && mayStartFirst(view, current)
   return amend(view, current.id, ({ specVersion, jobStatus, imageUpdate }) => ({
     // The tag still leads to the image that has failed.
     imageUpdate: imageUpdate && { ...imageUpdate, triedImage: containerOf(current.spec)?.image ?? '' },
