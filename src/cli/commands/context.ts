@@ -1,5 +1,7 @@
 /** The commands `essaim context …`, which manage named engines. They follow docker/cli, cli/command/context. */
+import { hash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import {
   conflict,
@@ -135,6 +137,25 @@ const create: CommandSpec = {
   },
 }
 
+/**
+ * Returns the TLS files of a context after an update. Docker would delete the key, but after `essaim login` it exists
+ * nowhere else. So it stays for another TCP address, and is saved to a file if anything replaces it.
+ */
+async function preserveKey(cli: Cli, meta: ContextMeta, { docker, tls }: NewEndpoint): Promise<TlsMaterial> {
+  const stored = readTls(cli.configDir, meta.Name)
+  const key = stored['key.pem']
+  if (key === undefined) return tls
+  const isTcp = docker.Host !== undefined && parseHost(docker.Host, undefined).kind === 'tcp'
+  const next = isTcp && tls['key.pem'] === undefined ? { ...stored, ...tls } : tls
+  if (Object.entries(stored).every(([name, content]) => next[name]?.equals(content))) return next
+
+  const id = hash('sha256', Buffer.concat(Object.values(stored))).slice(0, 8)
+  const file = join(cli.configDir, `${meta.Name}-${id}.dockercontext`)
+  writeFileSync(file, await packContext(meta, stored), { mode: 0o600, flush: true })
+  cli.stderr.write(`The previous key is saved. To use it again, run: essaim context import NAME "${file}"\n`)
+  return next
+}
+
 const update: CommandSpec = {
   name: 'update',
   arguments: '<context>',
@@ -146,6 +167,7 @@ const update: CommandSpec = {
     const docker = options['docker'] as string | undefined
     const description = options['description'] as string | undefined
     const endpoint = docker === undefined ? undefined : endpointFrom(cli, docker)
+    const tls = endpoint && (await preserveKey(cli, meta, endpoint))
     writeContext(
       cli.configDir,
       {
@@ -153,7 +175,7 @@ const update: CommandSpec = {
         Metadata: { ...meta.Metadata, ...(description !== undefined && { Description: description }) },
         Endpoints: { ...meta.Endpoints, ...(endpoint !== undefined && { docker: endpoint.docker }) },
       },
-      endpoint?.tls,
+      tls,
     )
     cli.stdout.write(`${name}\n`)
     cli.stderr.write(`Successfully updated context ${JSON.stringify(name)}\n`)
