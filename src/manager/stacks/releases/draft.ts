@@ -8,7 +8,7 @@ import { OverlapBudget } from './plan-memory.ts'
 import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
 
-/** A write that affects no task, such as creating a secret. It is made before the release is stored. */
+/** A write that affects no task, such as creating a secret. It is made when the release is stored. */
 export type Preparation = (actor: Actor) => void
 
 /** Where the specs come from: the request, an earlier release, or what runs with new values of its variables. */

@@ -8,6 +8,7 @@ import { readDate } from '../../../shared/base/dates.ts'
 import {
   conflict,
   failedPrecondition,
+  hasCode,
   invalidArgument,
   notFound,
   permissionDenied,
@@ -209,14 +210,37 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
   }
-  for (const prepare of planned.preparations) await store.update((view) => prepare(actorOf(writerOf(view))))
-  return await store.update((view) => {
+  const preparations = planned.preparations.map((prepare) => (view: WriteView) => prepare(actorOf(writerOf(view))))
+  return await commitTogether(store, preparations, (view) => {
     // Another stack may have started a release since the plan.
     const checkRoutes = watchRoutes(writerOf(view))
     const number = start(parts, view, planned, { ...request, deployerId: deployerOf(call) })
     checkRoutes()
     return number
   })
+}
+
+/**
+ * Stores a release with its preparations in one transaction, so that a refusal changes nothing. Large configs do not fit.
+ * They are committed first, after a rehearsal, and stay if a concurrent change then refuses the release.
+ */
+async function commitTogether(
+  store: Store,
+  preparations: readonly ((view: WriteView) => void)[],
+  begin: (view: WriteView) => number,
+): Promise<number> {
+  const writeAll = (view: WriteView): number => {
+    for (const prepare of preparations) prepare(view)
+    return begin(view)
+  }
+  try {
+    return await store.update(writeAll)
+  } catch (error) {
+    if (!hasCode(error, 'transaction-too-large')) throw error
+  }
+  store.draft(writeAll)
+  for (const prepare of preparations) await store.update(prepare)
+  return await store.update(begin)
 }
 
 /** A release that is only being watched does not hold up the next one. */

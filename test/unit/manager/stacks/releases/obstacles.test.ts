@@ -1,6 +1,7 @@
 /** Releases whose dependencies fail, and one that cannot go back. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
 import { shop, startsOf, stepsOf, withShop } from './shop.ts'
 
@@ -39,4 +40,23 @@ test('a release that cannot go back because its old port is taken says so, and d
   const steps = stepsOf(await scene.end(begun))
   assert.ok(steps.includes('revert shop_web failed'), steps.join())
   assert.equal((await scene.deploy({ services: { web: { port: 82 } } })).State, 'complete')
+})
+
+test('of two releases at the same moment, the refused one has created nothing', async () => {
+  const scene = await ReleaseScene.start()
+  const requests = ['first', 'second'].map((key) =>
+    toRequest({ services: { web: { secret: key, network: key } }, secrets: { [key]: 'x' } }),
+  )
+  const leader = scene.cluster.leader()!
+  const [first, second] = requests.map((each) => leader.askAs(scene.caller, ControlService.createRelease, each))
+  await scene.cluster.drive(Promise.allSettled([first!, second!]))
+  await assert.rejects(second!, { code: 'release-in-progress' })
+  assert.deepEqual([scene.names('secret'), scene.names('network')], [['shop_first'], ['shop_first']])
+})
+
+test('the configs of a release may be larger than one transaction', async () => {
+  const scene = await ReleaseScene.start()
+  const configs = { a: 'a'.repeat(600_000), b: 'b'.repeat(600_000) }
+  const { State } = await scene.deploy({ services: { web: { config: 'a' }, api: { config: 'b' } }, configs })
+  assert.equal(State, 'complete')
 })
