@@ -1523,6 +1523,10 @@ export interface Task {
   readonly lostNodes?:
     | number
     | undefined;
+  /** The managers have stopped the task before it ran, because a condition of its node kept it from starting. */
+  readonly isDisplaced?:
+    | boolean
+    | undefined;
   /**
    * False if the task waits while another database server uses its files. Absent without writable mounts, and in tasks
    * of earlier versions, which do not wait.
@@ -12113,6 +12117,7 @@ function createBaseTask(): Task {
     volumeIds: [],
     exclusive: false,
     lostNodes: undefined,
+    isDisplaced: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
     awaitsAnyPort: undefined,
@@ -12198,6 +12203,9 @@ export const Task = {
     }
     if (message.lostNodes !== undefined) {
       writer.uint32(240).uint32(message.lostNodes);
+    }
+    if (message.isDisplaced !== undefined) {
+      writer.uint32(248).bool(message.isDisplaced);
     }
     if (message.sharesDatabase !== undefined) {
       writer.uint32(400).bool(message.sharesDatabase);
@@ -12404,6 +12412,13 @@ export const Task = {
 
           message.lostNodes = reader.uint32();
           continue;
+        case 31:
+          if (tag !== 248) {
+            break;
+          }
+
+          message.isDisplaced = reader.bool();
+          continue;
         case 50:
           if (tag !== 400) {
             break;
@@ -12516,6 +12531,7 @@ export const Task = {
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     message.exclusive = object.exclusive ?? false;
     message.lostNodes = object.lostNodes ?? undefined;
+    message.isDisplaced = object.isDisplaced ?? undefined;
     message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)

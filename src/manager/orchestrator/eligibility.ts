@@ -11,6 +11,7 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
     node.role !== previous.role ||
     node.status?.state !== previous.status?.state ||
     node.status?.address !== previous.status?.address ||
+    !isDeepStrictEqual(node.status?.conditions, previous.status?.conditions) ||
     !isDeepStrictEqual(node.eviction, previous.eviction) ||
     !isDeepStrictEqual(node.spec, previous.spec) ||
     !isDeepStrictEqual(node.description, previous.description)

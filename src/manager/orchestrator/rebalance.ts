@@ -9,6 +9,7 @@
  * Services with local volumes are not moved away from their data.
  */
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { listConditions } from '../../shared/causes/conditions.ts'
 import { effectiveMode } from '../service-state.ts'
 import { nodeAttribute } from '../constraint/index.ts'
 import { keepsData } from '../volumes/index.ts'
@@ -59,7 +60,9 @@ export function decideBalance(
 function planMove(service: Service, running: readonly Task[], nodes: readonly Node[], hasRoom: RoomCheck): Balance {
   const placement = service.spec?.task?.placement
   const slots = new Map<string, number[]>()
-  for (const node of nodes) if (takesTasks(node) && belongsOn(service.spec?.task, node)) slots.set(node.id, [])
+  for (const node of nodes)
+    if (takesTasks(node) && listConditions(node).length === 0 && belongsOn(service.spec?.task, node))
+      slots.set(node.id, [])
   for (const task of running) slots.get(task.nodeId)?.push(task.slot)
   const branchOf = branches(
     nodes,

@@ -9,6 +9,7 @@ import { type Node, type Service, type Task } from '../../../proto/gen/objects.t
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
+import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import { affectsTasks, tasksUsing } from '../volumes/index.ts'
@@ -366,5 +367,7 @@ function changesItsTasks({ type, object, previous }: Change<'node'>): boolean {
 }
 
 function availabilityAndState(node: Node): string {
-  return `${String(node.spec?.availability)} ${String(node.status?.state)} ${String(node.eviction?.taskIds)}`
+  return [node.spec?.availability, node.status?.state, node.eviction?.taskIds, findBlockingCondition(node)?.kind].join(
+    ' ',
+  )
 }

@@ -1,6 +1,9 @@
 /** Collects the facts about one slot from the store, for `decideSlot` and the jobs. */
+import type { Task } from '../../../proto/gen/objects.ts'
+import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { refusalOn } from '../placement/index.ts'
-import { standingOf } from '../volumes/index.ts'
+import type { ReadView } from '../store/index.ts'
+import { standingOf, bindingOf } from '../volumes/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
@@ -39,6 +42,16 @@ function toInput(
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
     standingOf: (task) => standingOf(view, task),
     refusal: (task, on, without) => refusalOn(view, task, on, without),
+    fitsElsewhere: (task, without) => fitsElsewhere(view, task, without),
     make: (...start) => make(key, ...start),
   }
+}
+
+function fitsElsewhere(view: ReadView, task: Task, without: Task | undefined): boolean {
+  const unplaced = { ...task, nodeId: '', volumeNodeId: '' }
+  const isGlobal = task.slot === 0
+  if (isGlobal || bindingOf(view, unplaced).nodeId === task.nodeId) return false
+  return [...view.list('node')].some(
+    (node) => findBlockingCondition(node) === undefined && refusalOn(view, unplaced, node, without) === undefined,
+  )
 }

@@ -14,7 +14,8 @@
  *
  * A task whose volumes are moving stops only when the move says so, in either order of update.
  */
-import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Node, type Task, RestartCondition } from '../../../proto/gen/objects.ts'
+import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
@@ -37,6 +38,9 @@ import {
   mayRun,
   newestFirst,
   stateOf,
+  createdAtMs,
+  hasNodeFault,
+  isBlockedByNode,
 } from '../task-rules/task-life.ts'
 import { countEvictions, findPredecessor } from '../task-rules/predecessor.ts'
 
@@ -54,6 +58,8 @@ export interface SlotInput {
   standingOf(task: Task): VolumeStanding
   /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
   refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
+  /** Returns true if a node that can start tasks would take a replacement of the task, if `without` had ended. */
+  fitsElsewhere(task: Task, without?: Task): boolean
   /** Creates a task for the slot. */
   make(desiredState: TaskState, startAfterMs: number, lostNodes?: number): Task
 }
@@ -201,6 +207,8 @@ function decideUnrestarted(
 function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: readonly StoreStep[]): SlotDecision {
   const { fit, leaving } = classes
   const outgoing = [...fit.slice(1), ...leaving]
+  const awaitsNode = isBlockedByNode(kept, input.nodeOf(kept))
+  if (awaitsNode && mayDisplace(kept, input)) return decideDisplacement(input, kept, stops)
   const retirements = outgoing
     .filter((task) => mayRetire(task, kept, input))
     .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
@@ -212,7 +220,26 @@ function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: reado
     outdated: input.isDirty(kept),
     incomingId: isIncoming(input, kept) ? kept.id : undefined,
     place: placeOf(classes, kept),
-    wakeAtMs: wakeAtMs ?? (isBlocked ? input.nowMs + OBSTACLE_RECHECK_MS : undefined),
+    wakeAtMs: wakeAtMs ?? (isBlocked || awaitsNode ? input.nowMs + OBSTACLE_RECHECK_MS : undefined),
+  }
+}
+
+/** Returns true if a task that its node cannot start should go to another one. */
+function mayDisplace(task: Task, input: SlotInput): boolean {
+  // The scheduler may have chosen this node because the others still wait for tasks to stop. It would do so again.
+  if (input.nowMs - createdAtMs(task) < OBSTACLE_RECHECK_MS) return false
+  // A blocked node may have started the task without reporting that.
+  const mayHaveRun = task.desiredState > TaskState.READY && !hasNodeFault(task)
+  if (mayHaveRun && task.spec?.restart?.condition === RestartCondition.NONE) return false
+  return input.fitsElsewhere(task)
+}
+
+function decideDisplacement(input: SlotInput, task: Task, stops: readonly StoreStep[]): SlotDecision {
+  const create = createReplacement(input, Math.max(0, task.startAfterMs - input.nowMs))
+  return {
+    ...UNCHANGED,
+    steps: [...stops, { type: 'displace', taskId: task.id }, create],
+    incomingId: isIncoming(input, task) ? create.task.id : undefined,
   }
 }
 
@@ -230,6 +257,9 @@ function isIncoming({ tasks, isDirty }: SlotInput, kept: Task): boolean {
 function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   if (standing === 'moving') return false
+  // The old task keeps serving, unless it holds the only room on a node that works.
+  if (stateOf(old) === TaskState.RUNNING && isBlockedByNode(kept, input.nodeOf(kept)))
+    return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
   if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
   // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
   if (isHeldBack(kept.status)) return true
@@ -285,8 +315,13 @@ function decideStart(
 }
 
 /** Returns true if the task still runs on a reachable node and the time limit for stopping it has not passed. */
-function isInTheWay(task: Task, { nodeOf, nowMs }: SlotInput): boolean {
+function isInTheWay(task: Task, { nodeOf, standingOf, job, nowMs }: SlotInput): boolean {
   if (!mayRun(task) || isLost(nodeOf(task))) return false
+  // An unhealthy node may never confirm the stop. Only a task that can still change data is worth the wait.
+  if (task.desiredState > TaskState.COMPLETE && findBlockingCondition(nodeOf(task)) !== undefined) {
+    const mayChangeData = job || (task.exclusive && standingOf(task) !== 'evicted')
+    if (!mayChangeData) return false
+  }
   return task.desiredState <= TaskState.COMPLETE || waitsUntilMs(task) > nowMs
 }
 

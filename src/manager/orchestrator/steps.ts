@@ -11,6 +11,8 @@ export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
   /** Sets a new desired state at once. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
+  /** Stops a task that its node cannot start. That uses up no restart attempt. */
+  | { readonly type: 'displace'; readonly taskId: string }
   /** Removes the task from the load balancers. The drain loop later sets the desired state `to`. */
   | { readonly type: 'drain'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
@@ -35,6 +37,9 @@ const EXECUTORS: Executors = {
   create: (view, { task }) => view.create('task', withJoining(view, task)),
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => (task.desiredState === state ? task : { ...task, desiredState: state }))
+  },
+  displace(view, { taskId }) {
+    changeTask(view, taskId, (task) => ({ ...task, desiredState: TaskState.SHUTDOWN, isDisplaced: true }))
   },
   drain(view, { taskId, to, nowMs }) {
     changeTask(view, taskId, (task) => ({

@@ -39,6 +39,7 @@ export class UpdateProgress {
   readonly specVersion: number
   /** Number of slots to update at the start. The failure ratio is relative to it. */
   readonly total: number
+  readonly #displacedKeys = new Set<SlotKey>()
   readonly #byTask = new Map<string, Attempt>()
   readonly #byKey = new Map<SlotKey, Attempt>()
   readonly #starting = new Set<Attempt>()
@@ -82,6 +83,10 @@ export class UpdateProgress {
    */
   observe(key: SlotKey, task: Task, config: UpdateConfig, nowMs: number): void {
     const attempt = this.#byTask.get(task.id)
+    if (attempt?.starting === true && task.isDisplaced === true) this.#displacedKeys.add(key)
+    // The replacement of a displaced task is part of the same commit, and inherits its place in the update.
+    else if (attempt === undefined && stateOf(task) === TaskState.NEW && this.#displacedKeys.delete(key))
+      this.made(key, task, nowMs)
     if (attempt === undefined) this.#observeOld(key, task, nowMs)
     if (attempt === undefined || attempt.settled) return
     if (isStuck(task) && !attempt.stuck) attempt.waitsUntilMs = Math.max(attempt.waitsUntilMs, nowMs)

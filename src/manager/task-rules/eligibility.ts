@@ -1,12 +1,13 @@
 /** Decides which nodes may run tasks of global services. Pure. */
 import type { Service, Node } from '../../../proto/gen/objects.ts'
+import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import { isLost, isDrained } from './task-life.ts'
 
 export type Eligibility =
   /** New tasks are created there. */
   | 'takes'
-  /** Existing tasks stay, but no new ones are created: the node is paused or not ready yet. */
+  /** Existing tasks stay, but no new ones are created: the node is paused, not ready yet, or cannot start them. */
   | 'keeps'
   /** No tasks may run there. */
   | 'excludes'
@@ -18,5 +19,5 @@ export function eligibility(service: Service, node: Node | undefined): Eligibili
   if (node === undefined || isLost(node)) return 'lost'
   if (service.suspended === true) return 'excludes'
   if (isDrained(node) || node.eviction?.global || !belongsOn(service.spec?.task, node)) return 'excludes'
-  return takesTasks(node) ? 'takes' : 'keeps'
+  return takesTasks(node) && findBlockingCondition(node) === undefined ? 'takes' : 'keeps'
 }

@@ -3,7 +3,7 @@
  * `maxAttempts` + 1 tasks for this.
  */
 import { RestartCondition, TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { createdAtMs, newestFirst, nsToMs, stateOf, wasEvicted } from './task-life.ts'
+import { createdAtMs, newestFirst, nsToMs, stateOf, wasEvicted, hasNodeFault } from './task-life.ts'
 import { followsEviction } from './predecessor.ts'
 
 /** Docker's default. */
@@ -21,7 +21,7 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
   const condition = job && configured === RestartCondition.ANY ? RestartCondition.ON_FAILURE : configured
   if (condition === RestartCondition.NONE) return false
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false
-  if (wasEvicted(task)) return true
+  if (wasEvicted(task) || hasNodeFault(task)) return true
   const maxAttempts = policy?.maxAttempts ?? 0
   return maxAttempts === 0 || restartsSoFar(task, history, nsToMs(policy?.windowNs ?? 0)) < maxAttempts
 }
@@ -31,7 +31,9 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
  * before `task` ended.
  */
 function restartsSoFar(task: Task, history: readonly Task[], windowMs: number): number {
-  const attempts = history.filter(({ specVersion }) => specVersion === task.specVersion).sort(newestFirst)
+  const attempts = history
+    .filter((each) => each.specVersion === task.specVersion && !hasNodeFault(each))
+    .sort(newestFirst)
   // The task is not to blame for a move or an eviction.
   const restarts = attempts.slice(0, -1).filter((each) => !followsEviction(each) && each.predecessor?.isMove !== true)
   if (windowMs === 0) return restarts.length

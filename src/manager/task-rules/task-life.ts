@@ -7,6 +7,7 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 
 export function stateOf(task: Task): number {
@@ -37,7 +38,17 @@ export function hasCrashed(task: Task): boolean {
 }
 
 export function hasEndedWithNode(task: Task): boolean {
-  return findTaskCause(task.status)?.code === 'node-down'
+  return findTaskCause(task.status)?.code === 'node-down' || hasNodeFault(task)
+}
+
+/** Returns true if the task waits, has failed or was stopped because its node could not work. */
+export function hasNodeFault(task: Task): boolean {
+  return task.isDisplaced === true || findTaskCause(task.status)?.code === 'node-fault'
+}
+
+/** Returns true if the task has yet to start, on a node that cannot start it. */
+export function isBlockedByNode(task: Task, node: Node | undefined): boolean {
+  return mayRun(task) && stateOf(task) < TaskState.RUNNING && findBlockingCondition(node) !== undefined
 }
 
 export function wasEvicted(task: Task): boolean {

@@ -4,6 +4,7 @@
  */
 import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasSeveralTasks, listDataFolders } from './databases.ts'
@@ -63,7 +64,8 @@ export function chooseFolderNode(view: ReadView, service: Service): string | und
   const home = possible.find(({ id }) => volumes.some((volume) => destinationOf(volume) === id))
   if (home !== undefined) return home.id
   const common = possible.filter((node) => partners.every(({ spec }) => belongsOn(spec?.task, node)))
-  return common.length < possible.length ? common[0]?.id : undefined
+  const best = common.find((node) => listConditions(node).length === 0) ?? common[0]
+  return common.length < possible.length ? best?.id : undefined
 }
 
 /** Returns the service and those that a chain of shared volumes links to it, also if its release has not written them yet. */

@@ -1,6 +1,7 @@
 /** Decides which volumes move together, whether they can, and where to. Pure. */
 import { NodeState, TaskState, type Node, type Service, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
+import { CONDITIONS, findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeBalance, findFootprint, NO_SAMPLES, refusalOfAll, takesTasks } from '../placement/index.ts'
 import { containerOf } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -121,6 +122,8 @@ function whyVolumeIsFixed(view: ReadView, volume: Volume, automatic: boolean): s
 export function whyNotTo(view: ReadView, { volumes, services, tasks }: VolumeGroup, node: Node): string | undefined {
   if (!takesTasks(node)) return 'it is not available for new tasks'
   if (node.description?.diskNearlyFull === true) return 'its disk is nearly full'
+  const condition = findBlockingCondition(node)
+  if (condition !== undefined) return `it ${CONDITIONS[condition.kind].text}`
   const there = view.byName('volume', volumeKeys.node(node.id))
   for (const volume of volumes) {
     const driver = volume.driver?.name ?? 'local'

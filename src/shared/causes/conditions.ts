@@ -84,3 +84,8 @@ export function hasCondition(node: Node | undefined, kind: ConditionKind): boole
 export function findBlockingCondition(node: Node | undefined): KnownCondition | undefined {
   return listConditions(node).find(({ kind }) => CONDITIONS[kind].blocksStarts)
 }
+
+/** Returns true for a condition that also harms the tasks that already run. */
+export function isDiskFailure(condition: Pick<KnownCondition, 'kind'> | undefined): boolean {
+  return condition?.kind === 'disk-read-only' || condition?.kind === 'disk-hung'
+}

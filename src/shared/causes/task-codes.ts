@@ -6,6 +6,7 @@ export const PLAIN_CODES = [
   'no-suitable-node',
   'awaits-memory',
   'node-unsuitable',
+  'node-fault',
   'volume-unavailable',
   'no-such-image',
   'cannot-run-command',

@@ -14,7 +14,7 @@ type Options = ReadonlyMap<string, string>
 type Command = (world: World, words: readonly string[], options: Options) => Promise<readonly string[] | undefined>
 
 const COMMANDS: Readonly<Record<string, Command>> = {
-  /** node NAME [down|ready|drain|active|pause|gone] [label=KEY:VALUE] */
+  /** node NAME [down|ready|drain|active|pause|hung|gone] [label=KEY:VALUE] */
   async node(world, [name = '', state], options) {
     if (state === 'gone') await world.removeNode(name)
     else {
@@ -36,6 +36,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
           message: '',
           address: '',
           restartGraceMs: 0,
+          ...(state === 'hung' && { conditions: { items: [{ kind: 'disk-hung', detail: '' }] } }),
         },
       }))
     }

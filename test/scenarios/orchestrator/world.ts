@@ -206,7 +206,7 @@ export class World {
     if (state === TaskState.NEW) return this.#with(this.#allocated(task), TaskState.PENDING)
     if (state === TaskState.PENDING) return this.#schedule(view, task)
     const node = view.get('node', task.nodeId)
-    if (node === undefined || node.status?.state === NodeState.DOWN) return undefined
+    if (node === undefined || node.status?.state === NodeState.DOWN || node.status?.conditions) return undefined
     return this.#agent(task, state)
   }
 
@@ -242,7 +242,10 @@ export class World {
     )
     const load = (node: Node): number =>
       [...view.tasks({ nodeId: node.id })].filter((other) => (other.status?.state ?? 0) <= TaskState.RUNNING).length
-    const chosen = ready.sort((left, right) => load(left) - load(right) || (left.id < right.id ? -1 : 1))[0]
+    const healthy = ready.filter(({ status }) => status?.conditions === undefined)
+    const chosen = (healthy.length > 0 ? healthy : ready).sort(
+      (left, right) => load(left) - load(right) || (left.id < right.id ? -1 : 1),
+    )[0]
     if (chosen !== undefined) return this.#with({ ...task, nodeId: chosen.id }, TaskState.ASSIGNED)
     return task.status?.error ? undefined : this.#with(task, TaskState.PENDING, 'no suitable node')
   }

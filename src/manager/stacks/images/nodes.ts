@@ -2,6 +2,7 @@
 import { NodeRole, NodeState, TaskState } from '../../../../proto/gen/objects.ts'
 import type { Node, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'
+import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { isLost } from '../../task-rules/task-life.ts'
 import { belongsOn, imageArchitecture, takesTasks } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -15,8 +16,10 @@ export const isManager = (node: Node): boolean => node.role === NodeRole.MANAGER
 /** Returns whether a node answers, serves the calls for images, and has room. */
 export const isUsable = (node: Node): boolean => node.status?.state === NodeState.READY && takesImages(node)
 
-const takesImages = ({ description }: Node): boolean =>
-  description !== undefined && description.peerAddress !== '' && !description.diskNearlyFull
+function takesImages(node: Node): boolean {
+  const { peerAddress = '', diskNearlyFull = false } = node.description ?? {}
+  return peerAddress !== '' && !diskNearlyFull && findBlockingCondition(node) === undefined
+}
 
 /** Returns the nodes on which a service can run, those with its tasks first. */
 export function nodesForService(view: ReadView, spec: ServiceSpec | undefined): readonly Node[] {

@@ -8,6 +8,7 @@ import {
   type Task,
 } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
+import { CONDITIONS, findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import type { ReleaseCause } from '../../../shared/causes/releases.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
@@ -27,7 +28,7 @@ import {
   isUnplaced,
 } from '../../task-rules/task-life.ts'
 import { isWanted, mayRun, newestFirst, stateOf } from '../../task-rules/task-life.ts'
-import { belongsOn } from '../../placement/index.ts'
+import { belongsOn, takesTasks } from '../../placement/index.ts'
 import { effectiveMode } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findService, listReleases } from './records.ts'
@@ -107,7 +108,11 @@ function countWanted(view: ReadView, service: Service): number {
   const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
-  return [...view.list('node')].filter((node) => getsGlobalTask(service, node)).length
+  const nodes = [...view.list('node')]
+  const count = nodes.filter((node) => getsGlobalTask(service, node)).length
+  // Unhealthy nodes are updated later. But without any new task, nothing shows that the release works.
+  const awaitsHealth = (node: Node): boolean => takesTasks(node) && eligibility(service, node) === 'keeps'
+  return count === 0 && nodes.some(awaitsHealth) ? 1 : count
 }
 
 /** The orchestrator does not update a global service on a paused node. It does on a silent one, unless that goes down. */
@@ -182,7 +187,7 @@ function findStuckTask(
   { sinceMs }: Tolerance,
 ): Task | undefined {
   const cause = findTaskCause(task?.status)
-  if (task === undefined || cause === undefined || !isWanted(task)) return undefined
+  if (task === undefined || cause === undefined || cause.code === 'node-fault' || !isWanted(task)) return undefined
   const waitedMs = nowMs - Math.max(sinceMs, awakeSinceMs, changedAtMs(task))
   if (stateOf(task) === TaskState.STARTING) return waitedMs > CLOSED_PORT_LIMIT_MS ? task : undefined
   if (!isUnplaced(task) || waitedMs <= UNPLACED_LIMIT_MS) return undefined
@@ -239,6 +244,12 @@ export function formatProgress(view: ReadView, { service, ready, wanted, slots }
   const tasks = slots.flatMap(([newest]) => newest ?? [])
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))
   if (lost !== undefined) return `${counted}; ${formatLostNode(view, lost)}`
+  for (const { nodeId } of tasks.filter(mayRun)) {
+    const node = view.get('node', nodeId)
+    const condition = findBlockingCondition(node)
+    if (condition)
+      return `${counted}; the node ${shorten(node?.description?.hostname ?? nodeId)} ${CONDITIONS[condition.kind].text}`
+  }
   const [error] = tasks.flatMap(({ status }) => findTaskError(status) ?? [])
   if (error === undefined) return counted
   return `${counted}; ${shorten(formatTaskError(toPublicError(error)), MAX_ERROR_LENGTH)}`

@@ -3,6 +3,7 @@
  * declares it down, and last until its services run again.
  */
 import { NodeState, type Node, type ReleaseStep, type Service, type Task } from '../../../../proto/gen/objects.ts'
+import { isDiskFailure, listConditions } from '../../../shared/causes/conditions.ts'
 import { hasEndedWithNode, isLost, isWanted, mayRun } from '../../task-rules/task-life.ts'
 import { isSettled, observe } from './observe.ts'
 import type { Run } from './run.ts'
@@ -15,6 +16,10 @@ const AFTERMATH_MS = 3_000
 export const SERVER_START_MS = 45_000
 
 const listTasks = ({ view }: Run, { id }: Service): readonly Task[] => [...view.tasks({ serviceId: id })]
+
+/** Such a task may look healthy, and still fail every request. */
+const hasFailedDisk = ({ view }: Run, task: Task): boolean =>
+  mayRun(task) && isWanted(task) && listConditions(view.get('node', task.nodeId)).some(isDiskFailure)
 
 function listNodes(run: Run): readonly Node[] {
   const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
@@ -57,6 +62,7 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
   const { view, content, release } = run
   const { dependsOn } = run.entryOf(name)
   const hasLostNode = (task: Task): boolean => {
+    if (hasFailedDisk(run, task)) return true
     const isRecent = (task.meta?.updatedAtMs ?? 0) >= (release.meta?.createdAtMs ?? 0)
     // A task with a volume is not replaced, so its node's loss does not change it.
     if (mayRun(task)) return (isRecent || isWanted(task)) && isLost(view.get('node', task.nodeId))
@@ -73,7 +79,10 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
 
 /** Returns true while a service that the step may need waits for a lost node, or for new tasks in its place. */
 export const lacksDependency = (run: Run, step: ReleaseStep): boolean =>
-  listLostDependencies(run, step).some((service) => !isSettled(observe(run.view, service)))
+  listLostDependencies(run, step).some(
+    (service) =>
+      !isSettled(observe(run.view, service)) || listTasks(run, service).some((task) => hasFailedDisk(run, task)),
+  )
 
 /** Returns until when the crashes of the step's tasks do not count. Many programs end when they lose their database. */
 export function excusedUntilMs(run: Run, step: ReleaseStep): number {

@@ -3,6 +3,7 @@ import { TaskState, type Task, type Volume } from '../../../../proto/gen/objects
 import type { RunStatus } from '../../../../proto/gen/runs.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { RunProgress } from '../../../shared/api-types/routes/runs.ts'
+import { CONDITIONS, findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { parsePolicies } from '../../automation/policy.ts'
@@ -70,6 +71,8 @@ function findEviction(view: ReadView, task: Task): string | undefined {
   if (isEarly || standingOf(view, task) === 'evicted') return describeOperation(volumes)
   const node = view.get('node', task.nodeId)
   if (isLost(node)) return `node ${hostnameOf(view, task.nodeId)} is down`
+  const condition = stateOf(task) < TaskState.RUNNING ? findBlockingCondition(node) : undefined
+  if (condition !== undefined) return `node ${hostnameOf(view, task.nodeId)} ${CONDITIONS[condition.kind].text}`
   return isDrained(node) ? `node ${hostnameOf(view, task.nodeId)} is being drained` : undefined
 }
 

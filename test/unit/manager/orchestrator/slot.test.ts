@@ -9,11 +9,14 @@ import {
   type DeepPartial,
   type Node,
   type Task,
+  NodeState,
+  NodeStatus,
 } from '../../../../proto/gen/objects.ts'
 import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
 import { refusalAmong } from '../../../../src/manager/placement/index.ts'
 import type { VolumeStanding } from '../../../../src/manager/volumes/index.ts'
+import { findBlockingCondition } from '../../../../src/shared/causes/conditions.ts'
 import { node, NOW_MS, task } from './builders.ts'
 
 const { NEW, PENDING, READY, RUNNING, COMPLETE, SHUTDOWN, FAILED, REMOVE } = TaskState
@@ -57,7 +60,75 @@ interface Case {
 
 const REBOOTING: Node = { ...node('n1'), eviction: { taskIds: ['a'], global: false } }
 
+const HUNG: Node = {
+  ...node('n1'),
+  status: NodeStatus.fromPartial({ state: NodeState.READY, conditions: { items: [{ kind: 'disk-hung' }] } }),
+}
+const nodeFault = { status: { error: 'its node cannot write to its disk', cause: { code: 'node-fault' } } }
+const runsOnce = { spec: { restart: { condition: RestartCondition.NONE } } }
+const oneRestart = { spec: { restart: { maxAttempts: 1 } } }
+
 const cases: readonly Case[] = [
+  {
+    name: 'a running task stays on an unhealthy node',
+    tasks: [task('a', RUNNING)],
+    nodes: [HUNG, node('n2')],
+    steps: [],
+  },
+  {
+    name: 'a task that an unhealthy node has not started goes elsewhere',
+    tasks: [task('a', TaskState.ASSIGNED)],
+    nodes: [HUNG, node('n2')],
+    steps: ['displace', 'new READY'],
+  },
+  {
+    name: 'a task waits on an unhealthy node while no other one fits',
+    tasks: [task('a', TaskState.ASSIGNED)],
+    nodes: [HUNG],
+    steps: [],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'a task without restarts stays on an unhealthy node that may have started it',
+    tasks: [task('a', TaskState.ASSIGNED, runsOnce)],
+    nodes: [HUNG, node('n2')],
+    steps: [],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'a task without restarts leaves a node that says it cannot start it',
+    tasks: [task('a', TaskState.PREPARING, { ...runsOnce, ...nodeFault })],
+    nodes: [HUNG, node('n2')],
+    steps: ['displace', 'new READY'],
+  },
+  {
+    name: 'an old task keeps serving while its node cannot start the new one',
+    tasks: [task('a', RUNNING), task('b', READY, { desiredState: READY, ...newer })],
+    dirty: ['a'],
+    nodes: [HUNG],
+    steps: [],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'an old task stops if it holds the only room on a healthy node',
+    tasks: [
+      task('a', RUNNING, { nodeId: 'n2', ...onePerNode }),
+      task('b', TaskState.ASSIGNED, { desiredState: READY, ...onePerNode, ...newer }),
+    ],
+    dirty: ['a'],
+    nodes: [HUNG, node('n2')],
+    steps: ['a → SHUTDOWN'],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'faults of nodes use up no restart attempt',
+    tasks: [
+      task('a', FAILED, { ...oneRestart, ...newer }),
+      task('crashed', FAILED, { desiredState: SHUTDOWN, ...nodeFault }),
+      task('displaced', SHUTDOWN, { desiredState: SHUTDOWN, isDisplaced: true }),
+    ],
+    steps: ['a → SHUTDOWN', 'new READY in 5000'],
+  },
   {
     name: 'a task that leaves for a reboot is replaced, also if it has used up its restarts',
     tasks: [
@@ -468,6 +539,8 @@ for (const {
         const others = [...tasks, ...neighbours].filter((other) => other.nodeId === on.id && other !== without)
         return refusalAmong(others, candidate, on, { subnetsOf: () => [], pluginOf: () => undefined })
       },
+      fitsElsewhere: (candidate, without) =>
+        nodes.some((each) => !findBlockingCondition(each) && !input.refusal(candidate, each, without)),
       make: (desiredState, startAfterMs) => task('new', NEW, { desiredState, startAfterMs }),
     }
     const decision = decideSlot(input)
