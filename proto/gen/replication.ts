@@ -63,6 +63,8 @@ export interface OwnerReport {
   /** The owner's own record says that a takeover has begun. */
   readonly revoked: boolean;
   readonly problem: string;
+  /** The owner's disk has been read-only or hung for a minute. A standby should take over, if one can. */
+  readonly hasFailedDisk?: boolean | undefined;
 }
 
 export interface OwnerReport_LagsMsEntry {
@@ -360,7 +362,16 @@ export const TaskNeed = {
 };
 
 function createBaseOwnerReport(): OwnerReport {
-  return { volumeId: "", epoch: 0, enforcedVersion: 0, lagsMs: {}, silentCopies: [], revoked: false, problem: "" };
+  return {
+    volumeId: "",
+    epoch: 0,
+    enforcedVersion: 0,
+    lagsMs: {},
+    silentCopies: [],
+    revoked: false,
+    problem: "",
+    hasFailedDisk: undefined,
+  };
 }
 
 export const OwnerReport = {
@@ -385,6 +396,9 @@ export const OwnerReport = {
     }
     if (message.problem !== "") {
       writer.uint32(58).string(message.problem);
+    }
+    if (message.hasFailedDisk !== undefined) {
+      writer.uint32(64).bool(message.hasFailedDisk);
     }
     return writer;
   },
@@ -448,6 +462,13 @@ export const OwnerReport = {
 
           message.problem = reader.string();
           continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.hasFailedDisk = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -474,6 +495,7 @@ export const OwnerReport = {
     message.silentCopies = object.silentCopies?.map((e) => e) || [];
     message.revoked = object.revoked ?? false;
     message.problem = object.problem ?? "";
+    message.hasFailedDisk = object.hasFailedDisk ?? undefined;
     return message;
   },
 };

@@ -6,10 +6,13 @@
  */
 import { join } from 'node:path'
 import { createBuilder } from '../engine/build/index.ts'
+import { createStartProbe } from '../engine/start-probe.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
+import { WriteProbe } from '../shared/base/write-probe.ts'
 import { evictionSetting, httpRoutes, taskLinks, taskLogs, usageReports } from '../worker/index.ts'
 import { NodeConditions } from './conditions/node-conditions.ts'
+import { NodeProbes } from './conditions/node-probes.ts'
 import { PlaceWatch } from './disk/places.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
@@ -38,7 +41,10 @@ interface LaterParts {
   /** Sends the node's description to the managers again. */
   readonly describe: () => void
   readonly keepsForFailover: (imageId: string) => boolean
-  readonly engineHooks: Pick<Parameters<typeof local.createEngine>[1], 'beforeStart' | 'keepLog' | 'onAction'>
+  readonly engineHooks: Pick<
+    Parameters<typeof local.createEngine>[1],
+    'beforeStart' | 'keepLog' | 'isNodeImpaired' | 'onAction'
+  >
 }
 
 type LocalParts = ReturnType<typeof createLocalParts>
@@ -52,6 +58,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     keepsForFailover: (imageId) => all.standby.keeps(imageId),
     engineHooks: {
       beforeStart: (containerId) => all.replicator.beforeStart(containerId),
+      isNodeImpaired: (options) => all.probes.isImpaired(options),
       keepLog: (log, file) => all.logs.keep(log, file),
       onAction: (action, seconds) => all.metrics.recordAction(action, seconds),
     },
@@ -121,18 +128,22 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
 /** Creates what makes the machine a member of a swarm. */
 function createMemberParts(basics: Basics, parts: LocalParts, features: () => readonly NodePart[]) {
   const { clock } = basics
-  const { node, bus, plugins } = parts
+  const { node, bus, plugins, conditions } = parts
   const swarm = cluster.createSwarm(basics, {
     findsTwin: (query) => peers.twins.finds(query),
     settled: (identity, signal) => untilSettled({ clock, control, agent, clusterEvents }, identity, signal),
   })
   const control = cluster.createControl(basics, { swarm })
   const peers = cluster.createPeers(basics, { node, control })
-  const { replicator, standby } = createReplicator(basics, { ...parts, swarm, peers })
+  const dataRootProbe = new WriteProbe(clock, join(basics.configuration.dataRoot, 'write-probe'))
+  const { replicator, standby } = createReplicator(basics, { ...parts, swarm, peers, dataRootProbe })
+  const probeStart = createStartProbe(parts)
+  const probes = new NodeProbes({ clock, conditions, dataRootProbe, poolProbe: () => replicator.poolProbe, probeStart })
   const agent = cluster.createAgent(basics, {
     ...parts,
     swarm,
     peers,
+    faults: probes,
     describeNode: () => cluster.describeThisNode(basics, { ...parts, replicator, swarm, peers }),
     features: () => features().flatMap((part) => part.workerFeature ?? []),
     volumes: createVolumeComponents({
@@ -142,7 +153,7 @@ function createMemberParts(basics: Basics, parts: LocalParts, features: () => re
   })
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
   const clusterEvents = cluster.createClusterEvents(basics, { bus, control, swarm, globalNetworks })
-  return { swarm, control, peers, replicator, standby, agent, globalNetworks, clusterEvents }
+  return { swarm, control, peers, replicator, standby, probes, probeStart, agent, globalNetworks, clusterEvents }
 }
 
 /** Creates the features that no other part needs, except the API. A new feature of the node adds one line. */
@@ -175,6 +186,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     parts.attachments,
     parts.collection,
     parts.conditions,
+    parts.probes,
     parts.clusterEvents,
     usage,
     metrics,

@@ -60,6 +60,8 @@ export interface EngineOptions {
   readonly devices: DeviceCatalog
   /** Called when a container has its network and its volumes, before its program runs. A rejection fails the start. */
   beforeStart?(containerId: string): Promise<void>
+  /** Returns true if the node itself cannot write or start a process now, or with `doubtsRuntime`, a container. Must not reject. */
+  isNodeImpaired?(options: { readonly doubtsRuntime: boolean }): Promise<boolean>
   /** Called before a file of a task's log is deleted, by rotation or with its container. It may move the file away. */
   keepLog?(log: TaskLog, file: string): Promise<void>
   /** If absent, the node is never in a cluster. */

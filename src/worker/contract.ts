@@ -13,6 +13,7 @@ import type { CreateWorkerFeature } from './features/contract.ts'
 import type { ClusterPlane } from './network/network-sync.ts'
 import type { AgentDatabase } from './state/level-database.ts'
 import type { AssignedItems } from './state/assignment-set.ts'
+import type { NodeFaults } from './tasks/node-faults.ts'
 import type { VolumeComponents } from './volumes/index.ts'
 
 /** What an executor needs from the worker. */
@@ -36,6 +37,8 @@ export interface WorkerComponents {
   readonly features?: readonly CreateWorkerFeature[]
   /** Absent in tests whose tasks have no volumes. */
   readonly volumes?: VolumeComponents
+  /** Absent in tests whose nodes cannot fail. */
+  readonly faults?: NodeFaults | undefined
   /** Production uses `containerExecutor`. */
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */

@@ -9,8 +9,9 @@ import {
   type NodeCondition,
 } from '../../proto/gen/objects.ts'
 import { bestEffort } from '../shared/base/best-effort.ts'
-import type { Timer } from '../shared/base/clock.ts'
+import { type Timer, endsWithin } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
+import { findBlockingCondition } from '../shared/causes/conditions.ts'
 import { Agent } from './agent/agent.ts'
 import { connectDispatcher } from './agent/connection.ts'
 import { inlineHeartbeats, threadedHeartbeats, type Heartbeats } from './agent/heartbeats.ts'
@@ -25,6 +26,7 @@ import { AgentStore, type KeptState } from './state/agent-store.ts'
 import { AssignmentSet } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
+import { FaultGuard } from './tasks/node-faults.ts'
 import { TaskSet } from './tasks/task-set.ts'
 import { NodeVolumes, withGate } from './volumes/index.ts'
 import { StartGate } from './tasks/start-gate.ts'
@@ -103,6 +105,7 @@ class TaskWorker implements NodeWorker {
         clock,
         logger,
         nodeId: options.nodeId,
+        guard: this.#createGuard(),
         report: (id, status) => this.#report(id, status),
         mayStart: (signal) => this.#gate.pass(signal),
         networkSettled: (signal) => this.#network.settled(signal),
@@ -112,6 +115,12 @@ class TaskWorker implements NodeWorker {
     )
     const context = this.#featureContext()
     this.#features = (components.features ?? []).map((create) => create(context))
+  }
+
+  #createGuard(): FaultGuard | undefined {
+    const { clock, faults } = this.#components
+    const isFaultStored = (): boolean => findBlockingCondition(this.#node) !== undefined
+    return faults && new FaultGuard({ clock, faults, isFaultStored })
   }
 
   #createVolumes(): NodeVolumes | undefined {
@@ -369,7 +378,7 @@ class TaskWorker implements NodeWorker {
     this.#dependencies.replace(items.secrets, items.configs)
     this.#tell((feature) => feature.assigned?.(taken.changes))
     // Continue even if the disk is full: removing tasks may free space.
-    await this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex))
+    await this.#unlessHung(this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex)))
     this.#network.apply(items, this.#networkFacts(), frame.sequence, taken.networkChanged)
     for (const { kind, key, removed } of taken.changes) {
       if (kind !== 'tasks') continue
@@ -409,6 +418,13 @@ class TaskWorker implements NodeWorker {
     const isPassing = status.state < TaskState.RUNNING && status.state < (task?.desiredState ?? 0)
     this.#reporter.report(taskId, status, isPassing)
     if (task !== undefined) this.#keeper.keep(taskId, status)
+  }
+
+  /** Waits for a write, but not for a hung disk: the node must keep routing requests to the right tasks. */
+  async #unlessHung(write: Promise<void>): Promise<void> {
+    const { clock, faults } = this.#components
+    if (faults === undefined) return write
+    while (!faults.isDiskHung) if (await endsWithin(clock, STORE_RETRY_MS, write)) return
   }
 
   /** Resolves when the data is written, or when a retry is scheduled. */

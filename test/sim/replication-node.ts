@@ -26,6 +26,8 @@ export class SimNode extends SimMachine {
   readonly data = new Map<number, Data>()
   /** The operation for which the owner has locked its data. */
   lockedFor = 0
+  /** By the node's clock. While it is set, the disk takes no data, snapshot or record. */
+  readOnlySinceMs: number | undefined
   // In the kernel.
   container: Data | undefined
   /** True time until which the container's packets pass. */
@@ -37,6 +39,10 @@ export class SimNode extends SimMachine {
   constructor(scene: SimScene, id: string) {
     super(scene.world, id)
     this.#scene = scene
+  }
+
+  get isReadOnly(): boolean {
+    return this.readOnlySinceMs !== undefined
   }
 
   isServing(): boolean {
@@ -97,6 +103,10 @@ class SimDaemon extends SimProcess {
     return this.#node.protocolMs()
   }
 
+  get #unwritableMs(): number {
+    return this.#nowMs - (this.#node.readOnlySinceMs ?? this.#nowMs)
+  }
+
   get #data(): Data | undefined {
     return this.#node.container ?? this.#node.data.get(this.#known?.dataId ?? -1)
   }
@@ -121,7 +131,7 @@ class SimDaemon extends SimProcess {
       return
     }
     this.after(world.delayMs(), () => {
-      if (!world.chance(world.slowPercent))
+      if (!world.chance(world.slowPercent) && !this.#node.isReadOnly)
         for (const [id, member] of this.#members) {
           this.#node.stored.set(id, member.stored)
           member.markSaved(member.stored)
@@ -147,7 +157,12 @@ class SimDaemon extends SimProcess {
       const hasData = this.#known === undefined || this.#data !== undefined
       const owned = members
         .filter(({ member }) => member.isOwner && hasData)
-        .map(({ volumeId, member }) => ({ volumeId, problem: '', ...member.reportAsOwner(askedAtMs) }))
+        .map(({ volumeId, member }) => ({
+          volumeId,
+          problem: '',
+          ...member.reportAsOwner(askedAtMs, this.#unwritableMs),
+          hasFailedDisk: this.#unwritableMs >= protocol.FAILED_DISK_MS,
+        }))
       const copies = members
         .filter(({ member }) => !member.isOwner)
         .map(({ volumeId, member }) => ({
@@ -191,7 +206,9 @@ class SimDaemon extends SimProcess {
     const peer = this.#peer(nodeId)
     const asked = VOLUME_IDS.flatMap((id, index) => {
       const member = this.#members.get(id)
-      return member ? [{ id, member, request: member.askPromise(nodeId, restarting, final?.[index]) }] : []
+      if (member === undefined) return []
+      const request = { ...member.askPromise(nodeId, restarting, final?.[index]), unwritableMs: this.#unwritableMs }
+      return [{ id, member, request }]
     })
     world.send(this, peer, () => {
       const replies = asked.map(({ id, request }) =>
@@ -261,7 +278,7 @@ class SimDaemon extends SimProcess {
     const isMoving = operation !== undefined && operation.origin === undefined
     node.lockedFor = isOwner && isMoving ? operation.id : 0
     if (!isOwner || isMoving || node.container !== node.data.get(dataId)) node.container = undefined
-    if (operation?.nodeId !== node.id) return
+    if (operation?.nodeId !== node.id || node.isReadOnly) return
     if (node.data.has(operation.id)) this.#report(operation, true)
     else if (operation.origin) this.#takeOver(operation)
     else this.#fetchLast(operation, ownerId)
@@ -329,6 +346,7 @@ class SimDaemon extends SimProcess {
 
   /** Returns the snapshots to which the volumes are equal now. Takes them if the data has changed. */
   #capture(): readonly string[] | undefined {
+    if (this.#node.isReadOnly) return undefined
     const members = VOLUME_IDS.flatMap((id) => this.#members.get(id) ?? [])
     const head = this.#data?.head
     const epoch = members[0]?.record.epoch ?? 0
@@ -382,6 +400,7 @@ class SimDaemon extends SimProcess {
         return
       }
       const receive = (): void => {
+        if (peer!.#node.isReadOnly) return
         if (!peer!.#members.get(id)?.accepts(this.#node.id, epoch, peer!.#nowMs)) return
         peer!.#node.snapshots.get(id)!.set(name, head)
         world.send(peer!, this, () => send(index + 1))

@@ -102,7 +102,8 @@ class ReplicationRun implements SimScene {
     const { world } = this
     if (world.chance(2)) this.#isWriting = !this.#isWriting
     const server = this.machines.find((node) => node.isServing())
-    if (server && this.#isWriting) server.container!.head = this.users.write(server.container!.head)
+    if (server && this.#isWriting && !server.isReadOnly)
+      server.container!.head = this.users.write(server.container!.head)
     if (!server && this.#wasServed) {
       world.count('pauses')
       world.check(!this.#isGentle, () => 'the owner pauses without need')
@@ -205,6 +206,10 @@ class ReplicationRun implements SimScene {
       node.daemon?.run(() => node.daemon?.shutDown())
       this.#restartLater(node, 5_000 + this.#outageMs())
     },
+    readOnlyDisk: (node) => {
+      node.readOnlySinceMs ??= node.protocolMs()
+      this.world.clock.after(2 * this.#outageMs(), () => (node.readOnlySinceMs = undefined))
+    },
     slowTransfers: (node) => {
       node.transferMs = this.world.random.below(100_000)
       this.world.clock.after(2 * this.#outageMs(), () => (node.transferMs = 0))
@@ -236,6 +241,7 @@ class ReplicationRun implements SimScene {
     const { world } = this
     world.slowPercent = 0
     world.cuts.clear()
+    for (const node of this.machines) node.readOnlySinceMs = undefined
     world.clock.every(TICK_MS, () => this.machines.forEach((node) => node.start()))
     this.#expect('a node serves the volume', () => this.machines.some((node) => node.isServing()))
     // Transfers that began before the healing, and slow ones, may take this long.

@@ -50,6 +50,7 @@ export interface ClusterWorkerComponents {
   >
   readonly plane: WorkerComponents['plane']
   readonly volumes?: WorkerComponents['volumes']
+  readonly faults?: WorkerComponents['faults']
   /** Returns the features of each new worker. */
   readonly features?: () => readonly CreateWorkerFeature[]
   readonly clock: Clock
@@ -226,6 +227,7 @@ export class ClusterWorker {
         logger: logger.child({ part: 'worker' }),
         executor,
         describeNode,
+        faults: this.#components.faults,
         ...(this.#components.overrides && { overrides: this.#components.overrides }),
         dialAddress: (address) => swarm.dialAddress(address),
         managersChanged: (managers) => swarm.noticeManagers(managers),

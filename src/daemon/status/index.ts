@@ -1,14 +1,18 @@
 /** Connects src/shared/problems and src/monitoring/alerts to the daemon. The code of alerts is loaded when the cluster has a target. */
+import { hostname } from 'node:os'
 import { join } from 'node:path'
-import type { AlertTarget } from '../../../proto/gen/objects.ts'
-import type { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
+import { type AlertTarget, Node } from '../../../proto/gen/objects.ts'
+import { type NodeReport, ProblemList } from '../../../proto/gen/status.ts'
 import type { Alerts } from '../../monitoring/alerts/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { CONDITIONS, isDiskFailure, type KnownCondition } from '../../shared/causes/conditions.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
-import { formatProblem } from '../../shared/problems/index.ts'
+import { formatProblem, withOwnCondition } from '../../shared/problems/index.ts'
+import type { NodeConditions } from '../conditions/node-conditions.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { ContainerEnds } from './container-ends.ts'
@@ -17,6 +21,7 @@ import { collectReports, createReport, type ReportSources } from './reports.ts'
 interface StatusNeeds extends ReportSources {
   readonly control: ControlClient
   readonly peers: Peers
+  readonly conditions: NodeConditions
   readonly swarm: SwarmNode
   /** Returns the sentences about nodes that this one cannot reach. */
   networkProblems(): readonly string[]
@@ -71,8 +76,16 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
         ? await control.peekProblems(request, AbortSignal.timeout(INFO_TIMEOUT_MS)).catch(ignoreFailedRequest)
         : undefined
       const own = needs.networkProblems()
-      const told = [`disk/${swarm.identity()?.nodeId ?? ''}`, own.length > 0 ? 'network' : '']
-      return [...own, ...(list?.problems ?? []).filter(({ id }) => !told.includes(id)).map(formatProblem)]
+      const conditions = needs.conditions.list().filter(({ kind }) => kind !== 'disk-full')
+      const ownIds = ['disk', ...conditions.map(({ kind }) => kind)].map(
+        (what) => `${what}/${swarm.identity()?.nodeId ?? ''}`,
+      )
+      const told = [...ownIds, own.length > 0 ? 'network' : '']
+      return [
+        ...conditions.map(({ kind, detail }) => `This node ${CONDITIONS[kind].text}: ${detail}`),
+        ...own,
+        ...(list?.problems ?? []).filter(({ id }) => !told.includes(id)).map(formatProblem),
+      ]
     },
   }
 }
@@ -81,6 +94,8 @@ class ClusterStatus {
   readonly #basics: Basics
   readonly #needs: StatusNeeds
   #reports: { untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
+  /** As the manager has last listed them. They get the alert about a disk that blocks it. */
+  #targets: readonly AlertTarget[] = []
   #alerts: { readonly nodeId: string; readonly value: Promise<Alerts> } | undefined
 
   constructor(basics: Basics, needs: StatusNeeds) {
@@ -88,8 +103,36 @@ class ClusterStatus {
     this.#needs = needs
   }
 
-  /** Asks the leader, because only it knows which managers answer. Without one, asks this manager. */
   async read(signal: AbortSignal): Promise<ProblemList> {
+    const list = (await this.#unlessDiskFails((limit) => this.#askManager(limit), signal)) ?? ProblemList.create()
+    const id = this.#needs.swarm.identity()?.nodeId ?? ''
+    const status = { conditions: { items: this.#listDiskFailures() } }
+    return withOwnCondition(list, Node.create({ id, description: { hostname: hostname() }, status }))
+  }
+
+  #listDiskFailures(): readonly KnownCondition[] {
+    const { conditions, swarm } = this.#needs
+    return swarm.identity()?.role === 'manager' ? conditions.list().filter(isDiskFailure) : []
+  }
+
+  /** Sends a request to this node's manager. Returns undefined if a failed disk has killed or blocked that. */
+  async #unlessDiskFails<T>(ask: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+    const givenUp = new AbortController()
+    const response = ask(AbortSignal.any([signal, givenUp.signal]))
+    try {
+      while (!(await endsWithin(this.#basics.clock, REPORTS_TIMEOUT_MS + ELECTION_WAIT_MS, response)))
+        if (this.#listDiskFailures().length > 0) return undefined
+      return await response
+    } catch (error) {
+      if (this.#listDiskFailures().length === 0) throw error
+      return undefined
+    } finally {
+      givenUp.abort()
+    }
+  }
+
+  /** Asks the leader, because only it knows which managers answer. Without one, asks this manager. */
+  async #askManager(signal: AbortSignal): Promise<ProblemList> {
     const { control } = this.#needs
     const undelivered = await this.#findUndelivered(signal)
     let reports: readonly NodeReport[]
@@ -109,7 +152,10 @@ class ClusterStatus {
 
   async peekTargets(signal: AbortSignal): Promise<readonly AlertTarget[]> {
     const { swarm, control } = this.#needs
-    return swarm.status().manager ? (await control.peekAlertSettings({}, signal)).targets : []
+    if (!swarm.status().manager) return []
+    const settings = await this.#unlessDiskFails((limit) => control.peekAlertSettings({}, limit), signal)
+    this.#targets = settings?.targets ?? this.#targets
+    return this.#targets
   }
 
   /** A node that joins another cluster gets a new id, and starts without alerts. */

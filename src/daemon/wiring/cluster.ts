@@ -173,7 +173,7 @@ export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNee
   })
 }
 
-interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes'> {
+interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes' | 'faults'> {
   readonly node: NodeAccess
   readonly images: NodeImages
   readonly engine: ContainerEngine

@@ -93,6 +93,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
   readonly devices: DeviceCatalog
   readonly attachments: NetworkAttachments
   readonly beforeStart: NonNullable<EngineOptions['beforeStart']>
+  readonly isNodeImpaired: NonNullable<EngineOptions['isNodeImpaired']>
   readonly keepLog: NonNullable<EngineOptions['keepLog']>
   readonly onAction: NonNullable<EngineOptions['onAction']>
 }

@@ -4,7 +4,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
-import { createStartProbe, type StartProbeComponents } from '../../engine/start-probe.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
@@ -14,7 +14,9 @@ import { TermLoop } from '../node/term-loop.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 
-interface MachineNeeds extends StartProbeComponents {
+interface MachineNeeds {
+  readonly engine: ContainerEngine
+  readonly probeStart: () => Promise<void>
   readonly control: ControlClient
   readonly peers: Peers
   readonly swarm: SwarmNode
@@ -29,17 +31,16 @@ const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
 export function createMachinesPart(
   { clock, logger }: Basics,
-  { control, peers, swarm, proxy, engine, images, plane }: MachineNeeds,
+  { control, peers, swarm, proxy, engine, probeStart }: MachineNeeds,
 ): NodePart {
   const stopping = new AbortController()
   const code = () => import('../../machines/index.ts')
-  const probe = createStartProbe({ engine, images, plane })
   const own = {
     clock,
     peers,
     hasPackage: PRODUCT_ROOT === '/usr/lib/essaim',
     signal: stopping.signal,
-    probe,
+    probe: probeStart,
     runsContainers: () => engine.counts().running > 0,
     proxyProblem: async () => (await proxy.report()).Problem,
   }
@@ -73,7 +74,7 @@ export function createMachinesPart(
       control,
       peers,
       nodeId,
-      probeStart: probe,
+      probeStart,
       userNamespaceProblem: () => engine.userNamespaceProblem(),
       wake: () => void bestEffort('wake the leader', () => peers.call(leaderId(), 'machine.wake', {})),
       receive: async (source) => (await machine()).receive(source),

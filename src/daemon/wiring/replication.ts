@@ -3,6 +3,7 @@ import { LeasesService, type RenewResponse } from '../../../proto/gen/replicatio
 import { hasClass } from '../../shared/base/errors.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
+import type { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { REPLICATED, Replicator, type ContainerExposure } from '../../data/replication/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/capabilities.ts'
@@ -26,6 +27,7 @@ interface Needs {
   readonly peers: Peers & Parameters<typeof createBlobSources>[0]
   readonly bus: EventBus
   readonly volumes: Volumes
+  readonly dataRootProbe: WriteProbe
   readonly plane: NetworkPlane
   readonly engine: ContainerEngine
   readonly images: NodeImages
@@ -49,6 +51,7 @@ export function createReplicator({ configuration, clock, logger }: Basics, needs
       clock,
       logger: logger.child({ part: 'replication' }),
       disk: volumes.cluster,
+      dataRootProbe: needs.dataRootProbe,
       plane,
       peers,
       hasLeftCluster: () => swarm.status().state === 'inactive',

@@ -3,6 +3,7 @@ import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
+import type { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import type { ClusterDisk } from '../../runtime/volume/index.ts'
 
@@ -16,6 +17,7 @@ export interface ReplicationComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly disk: Pick<ClusterDisk, 'find' | 'live'>
+  readonly dataRootProbe: Pick<WriteProbe, 'unwritableMs'>
   readonly plane: Pick<NetworkPlane, 'changeFences' | 'sandbox'>
   readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
   /** Returns true if the node is in no cluster. */

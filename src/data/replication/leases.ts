@@ -1,14 +1,15 @@
 /** Renews this node's leases, with the leader and with the copies. One call to each of them covers all volumes. */
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
-import type { Timer } from '../../shared/base/clock.ts'
+import { type Timer, endsWithin } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { Fences } from './fences.ts'
 import type { HeldVolume, Holdings } from './holdings.ts'
 import type { PromiseGiven } from '../../shared/peer/calls/replication.ts'
-import { renewalPeriodMs } from '../../shared/replication/index.ts'
+import { renewalPeriodMs, FAILED_DISK_MS } from '../../shared/replication/index.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 
 /** The lease of a volume whose terms the leader has not set yet. */
@@ -16,10 +17,14 @@ const FIRST_LEASE_MS = 4_000
 /** So many requests fit into one call. */
 const PROMISES_PER_CALL = 200
 const SHORTEST_CALL_LIMIT_MS = 3_000
+/** A renewal does not wait longer for the disk. Its report claims nothing that is not saved. */
+const SAVE_TIMEOUT_MS = 1_000
 
 export interface LeaseParts {
   readonly holdings: Holdings
   readonly fences: Fences
+  /** Writes to the pool. */
+  readonly probe: WriteProbe
   readonly snapshots: SnapshotStore
   /** Called after each answer of the leader, with the volumes whose snapshots are no longer needed. */
   answered(obsolete: readonly string[]): void
@@ -41,6 +46,7 @@ export class Leases {
   /** The leader may have a volume for this node that the node does not know yet. */
   #isCurious = false
   #hasLeader = true
+  #saving: Promise<void> | undefined
 
   constructor(components: ReplicationComponents, parts: LeaseParts) {
     this.#components = components
@@ -77,6 +83,18 @@ export class Leases {
     await Promise.all([this.#askLeader(true), this.#askAllCopies({ isRestarting: true })])
   }
 
+  /** Probes the pool while a replica is about to exceed `max-lag`. With a short one, the node's next probe comes too late. */
+  probeIfLagging(): void {
+    const { holdings, probe } = this.#parts
+    const nowMs = this.#components.clock.monotonicMs()
+    const isLagging = ({ member }: HeldVolume): boolean => {
+      const maxLagMs = member.record.terms?.maxLagMs ?? 0
+      const lagsMs = Object.values(member.reportAsOwner(nowMs).lagsMs)
+      return lagsMs.some((lagMs) => lagMs > maxLagMs / 2 && lagMs <= maxLagMs)
+    }
+    if (holdings.owned().some(isLagging)) void probe.check()
+  }
+
   get #leaseMs(): number {
     return Math.min(...this.#parts.holdings.all().map(({ member }) => member.record.terms?.leaseMs ?? FIRST_LEASE_MS))
   }
@@ -96,7 +114,8 @@ export class Leases {
 
   async #askLeader(restarting: boolean): Promise<void> {
     const { clock, logger } = this.#components
-    await this.#parts.holdings.save()
+    this.#saving ??= this.#parts.holdings.save().finally(() => (this.#saving = undefined))
+    await endsWithin(clock, SAVE_TIMEOUT_MS, this.#saving)
     const askedAtMs = clock.monotonicMs()
     const wasCurious = this.#isCurious
     this.#isCurious = false
@@ -120,7 +139,8 @@ export class Leases {
   }
 
   #report(nowMs: number): Omit<RenewRequest, 'restarting'> {
-    const { holdings, snapshots } = this.#parts
+    const { holdings, snapshots, probe } = this.#parts
+    const hasFailedDisk = Math.max(probe.unwritableMs, this.#components.dataRootProbe.unwritableMs) >= FAILED_DISK_MS
     return {
       // An owner that has lost its data stays silent, so that a copy takes over.
       owned: holdings
@@ -129,7 +149,8 @@ export class Leases {
         .map(({ id, member, problem, fenceProblem }) => ({
           volumeId: id,
           problem: problem || fenceProblem || holdings.problem,
-          ...member.reportAsOwner(nowMs),
+          ...member.reportAsOwner(nowMs, probe.unwritableMs),
+          hasFailedDisk,
         })),
       copies: holdings
         .all()
@@ -205,6 +226,7 @@ export class Leases {
     const asked = volumes.map(({ id, member }) => ({
       volumeId: id,
       ...member.askPromise(nodeId, options.isRestarting === true, options.finalSnapshots?.get(id)),
+      unwritableMs: this.#parts.probe.unwritableMs,
     }))
     const limits = { signal: this.#stopping.signal, timeoutMs: this.#callLimitMs }
     const given = await peers.call(nodeId, 'replication.promise', asked, limits)
@@ -233,7 +255,7 @@ export class Leases {
       this.#paused.add(volume)
       logger.warn(
         { volume },
-        'containers are paused: this node reaches neither the leader nor all copies of the volume',
+        'containers are paused: this node reaches neither the leader nor all copies of the volume, or its disk has failed',
       )
       this.#components.emit('pause', volume)
     }

@@ -76,6 +76,10 @@ export class Pool {
     return this.#fd !== undefined
   }
 
+  get probeFile(): string {
+    return join(this.#root, 'write-probe')
+  }
+
   path(shelf: Shelf, ...names: readonly string[]): string {
     return join(this.#root, shelf, ...names)
   }

@@ -5,6 +5,7 @@ import { endsWithin } from '../../shared/base/clock.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { VolumeDriver } from '../../runtime/volume/driver.ts'
+import { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
 import { takeTogether } from './capture.ts'
@@ -29,6 +30,7 @@ export class Replicator {
   readonly #components: ReplicationComponents
   readonly #stateFile: string
   readonly #pool: Pool
+  readonly #probe: WriteProbe
   readonly #snapshots: SnapshotStore
   #session: ReplicationSession | undefined
   #poolProblem = ''
@@ -38,6 +40,7 @@ export class Replicator {
     this.#stateFile = join(options.dataRoot, 'replication.json')
     const pool = new Pool(options)
     this.#pool = pool
+    this.#probe = new WriteProbe(components.clock, pool.probeFile)
     this.#snapshots = new SnapshotStore(pool)
     this.points = new PointSnapshots(pool)
     this.driver = createDriver({ pool, clock: components.clock, isInCluster: () => this.#session !== undefined })
@@ -72,7 +75,13 @@ export class Replicator {
   join(nodeId: string): void {
     if (this.#session?.holdings.nodeId === nodeId) return
     void this.#session?.stop()
-    const options = { nodeId, stateFile: this.#stateFile, pool: this.#pool, snapshots: this.#snapshots }
+    const options = {
+      nodeId,
+      stateFile: this.#stateFile,
+      pool: this.#pool,
+      probe: this.#probe,
+      snapshots: this.#snapshots,
+    }
     this.#session = new ReplicationSession(this.#components, options)
     this.#session.start()
   }
@@ -87,6 +96,11 @@ export class Replicator {
   /** Reports to the leader now. Call this when the agent has a new session, so that a paused node resumes at once. */
   reconnected(): void {
     if (this.#session?.holdings.all().length) this.#session.leases.kick()
+  }
+
+  /** Undefined while the node has no pool. */
+  get poolProbe(): WriteProbe | undefined {
+    return this.#pool.isOpen ? this.#probe : undefined
   }
 
   /** Returns whether this node can have replicated volumes and copies. */
@@ -153,7 +167,7 @@ export class Replicator {
       ...(this.#session?.leases.paused ?? []).map(
         (name) =>
           `the containers of volume ${name} are paused: this node reaches neither the leader nor all copies, ` +
-          'so another node may take over',
+          'or its disk has failed, so another node may take over',
       ),
     ]
   }

@@ -2,6 +2,7 @@
 import { sleep, type Timer } from '../../shared/base/clock.ts'
 import { failedPrecondition, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
+import type { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { ESCAPES_FENCE, Fences } from './fences.ts'
 import { Holdings, type HeldVolume } from './holdings.ts'
@@ -19,6 +20,8 @@ export interface SessionOptions {
   readonly nodeId: string
   readonly stateFile: string
   readonly pool: Pool
+  /** Writes to the pool. */
+  readonly probe: WriteProbe
   readonly snapshots: SnapshotStore
 }
 
@@ -36,14 +39,14 @@ export class ReplicationSession {
   /** Why the pool cannot grow. '' if it can. */
   spaceProblem = ''
 
-  constructor(components: ReplicationComponents, { nodeId, stateFile, pool, snapshots }: SessionOptions) {
+  constructor(components: ReplicationComponents, { nodeId, stateFile, pool, probe, snapshots }: SessionOptions) {
     this.#components = components
     this.#pool = pool
     const holdings = new Holdings(components, { nodeId, file: stateFile })
     this.holdings = holdings
     this.#fences = new Fences(components, holdings)
     const answered = (obsolete: readonly string[]): void => this.#follow(obsolete)
-    const leases = new Leases(components, { holdings, snapshots, fences: this.#fences, answered })
+    const leases = new Leases(components, { holdings, snapshots, probe, fences: this.#fences, answered })
     this.leases = leases
     this.receiver = new Receiver(components, { holdings, pool, snapshots, provideSpace: () => this.#provideSpace() })
     this.sender = new Sender(components, { holdings, pool, snapshots, leases, caughtUp: () => leases.kick() })
@@ -76,6 +79,7 @@ export class ReplicationSession {
 
   #tick(): void {
     this.sender.tick()
+    if (this.#pool.isOpen) this.leases.probeIfLagging()
     if (this.#isProviding || !this.#pool.isOpen) return
     this.#isProviding = true
     void this.#provideSpace()

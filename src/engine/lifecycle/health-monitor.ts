@@ -1,6 +1,6 @@
 /** Runs the health probes of containers and records their results. */
 import type { Timer } from '../../shared/base/clock.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { messageOf, isMachineError } from '../../shared/base/errors.ts'
 import type { Health, HealthcheckResult } from '../../shared/api-types/containers.ts'
 import {
   afterProbe,
@@ -12,7 +12,7 @@ import {
 } from '../../runtime/container/index.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
-import { nowNs, type EngineContext } from '../context.ts'
+import { nowNs, type EngineContext, cgroupOf, parentCgroup } from '../context.ts'
 
 /** Runs a command in the container. Returns its exit code and the beginning of its output. */
 export type ProbeRunner = (
@@ -29,8 +29,17 @@ interface Watch {
   readonly abort: AbortController
 }
 
+interface ProbeOutcome {
+  readonly exitCode: number
+  readonly output: string
+  /** Why the command could not be run. */
+  readonly error?: unknown
+}
+
 /** Docker's exit code for a probe that could not run or exceeded its time limit. */
 const PROBE_FAILED = -1
+/** A probe may need so many processes and threads, which are free again when it has failed. */
+const PROBE_PROCESSES = 16
 
 export class HealthMonitor {
   readonly #context: EngineContext
@@ -93,22 +102,49 @@ export class HealthMonitor {
     this.counts.run += 1
     if (outcome.exitCode !== 0) this.counts.failed += 1
     if (this.#watches.get(container.id) !== watch) return
-    // A probe that was frozen with its container says nothing about the container's health.
-    if (outcome.exitCode !== 0 && container.freezes !== freezes) {
-      this.#schedule(container, watch)
-      return
-    }
     const result: HealthcheckResult = {
       Start: start,
       End: formatTimestampNs(nowNs(this.#context)),
       ExitCode: outcome.exitCode,
       Output: outcome.output,
     }
-    this.#record(container, watch, result)
+    const before = container.progress.health ?? STARTING
+    const after = afterProbe(before, result, watch.plan, this.#context.options.clock.monotonicMs() - watch.startedMs)
+    // A probe that was frozen with its container says nothing about the container's health.
+    const wasFrozen = outcome.exitCode !== 0 && container.freezes !== freezes
+    const hasNoResult = wasFrozen || (await this.#isNodeFault(container, outcome, before, after))
+    if (this.#watches.get(container.id) !== watch) return
+    if (!hasNoResult) this.#record(container, before, after)
     this.#schedule(container, watch)
   }
 
-  async #run(container: Container, watch: Watch): Promise<{ readonly exitCode: number; readonly output: string }> {
+  /** Returns true if the probe has failed for the node's own reasons. */
+  async #isNodeFault(container: Container, { error }: ProbeOutcome, before: Health, after: Health): Promise<boolean> {
+    // Checking the node costs a synced write and a process, so only the failures that count are checked.
+    const counts = before.Status !== 'unhealthy' && after.FailingStreak > before.FailingStreak
+    if (!counts) return isMachineError(error)
+    if (this.#lacksProcessIds(container)) return true
+    // The runtime's error for a missing command can also mean that the runtime is broken.
+    const doubtsRuntime = error !== undefined && after.Status === 'unhealthy'
+    return (await this.#context.options.isNodeImpaired?.({ doubtsRuntime })) === true || isMachineError(error)
+  }
+
+  /** Returns true if other containers have taken the process ids that all containers share, or if that is unknown. */
+  #lacksProcessIds(container: Container): boolean {
+    const { cgroups, options } = this.#context
+    const parent = parentCgroup(this.#context)
+    try {
+      const limit = Number(cgroups.read('pids', parent, 'pids.max'))
+      const used = Number(cgroups.read('pids', parent, 'pids.current'))
+      const own = Number(cgroups.read('pids', cgroupOf(this.#context, container), 'pids.current'))
+      return used + PROBE_PROCESSES > limit && own < limit / 2
+    } catch (error) {
+      options.logger.warn({ error: messageOf(error) }, 'cannot count the processes of containers')
+      return true
+    }
+  }
+
+  async #run(container: Container, watch: Watch): Promise<ProbeOutcome> {
     const { clock } = this.#context.options
     const timeout = new AbortController()
     const timer = clock.after(watch.plan.timeoutMs, () => {
@@ -119,6 +155,7 @@ export class HealthMonitor {
     const outcome = await this.runner(container, command, PROBE_OUTPUT_LIMIT_BYTES, signal).catch((error: unknown) => ({
       exitCode: PROBE_FAILED,
       output: timeout.signal.aborted ? '' : messageOf(error),
+      error,
     }))
     timer.clear()
     if (!timeout.signal.aborted) return outcome
@@ -129,12 +166,11 @@ export class HealthMonitor {
     }
   }
 
-  #record(container: Container, watch: Watch, result: HealthcheckResult): void {
-    const { clock } = this.#context.options
-    const before: Health = container.progress.health ?? STARTING
-    const after = afterProbe(before, result, watch.plan, clock.monotonicMs() - watch.startedMs)
+  #record(container: Container, before: Health, after: Health): void {
     container.progress.health = after
-    this.#context.records.note(container.record)
+    // The write is synchronous. If each good probe made one, a hung disk would soon block the main thread.
+    if (after.Status !== before.Status || after.FailingStreak !== before.FailingStreak)
+      this.#context.records.note(container.record)
     if (after.Status !== before.Status) this.#context.events.container(container, `health_status: ${after.Status}`)
   }
 }

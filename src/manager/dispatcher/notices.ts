@@ -31,6 +31,7 @@ export function concernsOwnNode(before: Node | undefined, after: Node): boolean 
       node.attachments,
       node.ordinal,
       node.status?.state,
+      node.status?.conditions,
     ])
   return text(before) !== text(after)
 }

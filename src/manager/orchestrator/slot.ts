@@ -235,7 +235,9 @@ function mayDisplace(task: Task, input: SlotInput): boolean {
 }
 
 function decideDisplacement(input: SlotInput, task: Task, stops: readonly StoreStep[]): SlotDecision {
-  const create = createReplacement(input, Math.max(0, task.startAfterMs - input.nowMs))
+  const replacement = createReplacement(input, Math.max(0, task.startAfterMs - input.nowMs))
+  // The displaced task has not run, so the new one replaces the same task as that did.
+  const create = { ...replacement, task: { ...replacement.task, predecessor: task.predecessor } }
   return {
     ...UNCHANGED,
     steps: [...stops, { type: 'displace', taskId: task.id }, create],

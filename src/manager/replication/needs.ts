@@ -5,6 +5,7 @@
 import { MountType, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
+import { CONDITIONS, findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { groupOf } from '../volumes/moves.ts'
@@ -62,6 +63,8 @@ export class CopyNeeds {
   findLack(view: ReadView, volume: Volume, nodeId: string): string {
     const node = view.get('node', nodeId)
     if (node === undefined) return ''
+    const condition = findBlockingCondition(node)
+    if (condition !== undefined) return CONDITIONS[condition.kind].text
     const { tasks } = groupOf(view, volume)
     // During a move, the replacements already hold the room on that node.
     const bound = volume.operation ? [] : tasks.map((task) => ({ ...task, volumeNodeId: nodeId }))

@@ -2,7 +2,7 @@
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
-import type { Clock } from '../../shared/base/clock.ts'
+import { type Clock, endsWithin } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
@@ -30,6 +30,7 @@ export class LedgerCopies {
   /** The ledger, as JSON, that the file and each other manager are known to have. */
   readonly #copies = new Map<string, string>()
   #ledger = EMPTY_LEDGER
+  #nextSave: Promise<void> | undefined
 
   constructor(components: CopyComponents) {
     this.#components = components
@@ -84,14 +85,17 @@ export class LedgerCopies {
     this.add(toLedger(await this.#components.peers.call(nodeId, 'alerts.exchange', { callBack }, options)))
   }
 
-  #save(): Promise<void> {
-    const { file } = this.#components
-    return this.#writing.run(() =>
-      this.#update(file, async () => {
+  /** Does not wait for a hung disk, which may be the subject of an alert. */
+  async #save(): Promise<void> {
+    const { clock, file } = this.#components
+    this.#nextSave ??= this.#writing.run(() => {
+      this.#nextSave = undefined
+      return this.#update(file, async () => {
         await mkdir(dirname(file), { recursive: true, mode: 0o700 })
         await writeDurably(file, checkedJson(this.#ledger))
-      }),
-    )
+      })
+    })
+    await endsWithin(clock, EXCHANGE_TIMEOUT_MS, this.#nextSave)
   }
 
   async #update(copy: string, write: () => Promise<void>): Promise<void> {

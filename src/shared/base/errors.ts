@@ -183,6 +183,14 @@ export function systemErrorCode(thrown: unknown): string | undefined {
   return typeof thrown.code === 'string' ? thrown.code : undefined
 }
 
+const MACHINE_ERRORS: readonly string[] = ['EAGAIN', 'ENOMEM', 'EMFILE', 'ENFILE', 'EIO', 'EROFS', 'ENOSPC']
+
+/** Returns true if the error, or one of its causes, is a system call of this process that lacked a resource or a disk. */
+export function isMachineError(thrown: unknown): boolean {
+  if (!(thrown instanceof Error)) return false
+  return MACHINE_ERRORS.includes(systemErrorCode(thrown) ?? '') || isMachineError(thrown.cause)
+}
+
 /** Returns what `act` returns, or undefined if it throws a system error with one of these codes. */
 export function unlessErrno<T>(codes: readonly string[], act: () => T): T | undefined {
   try {

@@ -1,5 +1,6 @@
 /** Reports the conditions of nodes, and names them as the causes of other problems. */
 import type { Node } from '../../../proto/gen/objects.ts'
+import type { ProblemList } from '../../../proto/gen/status.ts'
 import { CONDITIONS, findBlockingCondition, listConditions, type ConditionKind } from '../causes/conditions.ts'
 import { createFinding, toNodeSubject, type ProblemFinding } from './finding.ts'
 
@@ -28,4 +29,18 @@ export function findConditionProblems(node: Node): readonly ProblemFinding[] {
 export function listConditionCauses(node: Node | undefined): readonly string[] {
   const condition = findBlockingCondition(node)
   return node && condition ? [toProblemId(node, condition.kind)] : []
+}
+
+/**
+ * Puts the failed disk of the manager that answers first. It may be the reason why the store does not know of it.
+ *
+ * @param node has the conditions that this manager's essaimd sees
+ */
+export function withOwnCondition(list: ProblemList, node: Node): ProblemList {
+  const [own] = findConditionProblems(node)
+  if (own === undefined || list.problems.some(({ id }) => id === own.id)) return list
+  if (list.hasMajority) return { ...list, problems: [own, ...list.problems] }
+  // This replaces the finding about the lost majority. Only its id may cause an alert now.
+  const message = `${own.message}, so its manager cannot change or replace anything`
+  return { ...list, problems: [{ ...own, id: `node/${node.id}`, message }] }
 }

@@ -26,6 +26,7 @@ import { findStrainProblems } from './strains.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
+export { withOwnCondition } from './conditions.ts'
 export type { BackupFacts, StatusFacts, CheckedService, ShadowedData, UncoveredData } from './facts.ts'
 export type { Competitor, GitFacts, MissingBuilder, RouteConflict } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
@@ -35,7 +36,7 @@ export { isUnfinishedJournal } from './migrations.ts'
 export { parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
 
-/** Returns the cluster's problems: the critical ones first, and then by id. */
+/** Returns the cluster's problems: the critical ones first. Among equals, conditions of nodes come first. */
 export function findProblems(facts: StatusFacts): readonly Problem[] {
   // Without a leader, nothing updates the store, so its other facts may be wrong.
   if (!facts.hasMajority) return [findLostMajority(facts)]
@@ -63,13 +64,18 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const previews = new Set(repositories.flatMap((repository) => repository.previews))
   const reported = findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))
   return foldEffects(reported.map((finding) => withDate(facts, withRecentRelease(facts, finding)))).sort(
-    (a, b) => Number(b.critical) - Number(a.critical) || (a.id < b.id ? -1 : 1),
+    (a, b) =>
+      Number(b.critical) - Number(a.critical) ||
+      Number(isCondition(b)) - Number(isCondition(a)) ||
+      (a.id < b.id ? -1 : 1),
   )
 }
 
 function withDate({ nowMs, dateMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
   return { ...finding, sinceMs: toDate(finding.sinceMs, { updatedAtMs: nowMs, updatedDateMs: dateMs }) }
 }
+
+const isCondition = ({ kind }: Problem): boolean => kind === 'node-condition'
 
 function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {
   return createFinding('alert-undelivered', `alert/${name}`, {

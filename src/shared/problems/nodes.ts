@@ -2,7 +2,7 @@
 import { NodeAvailability, NodeState, type Node } from '../../../proto/gen/objects.ts'
 import type { NodeReport } from '../../../proto/gen/status.ts'
 import { CONDITIONS, findBlockingCondition } from '../causes/conditions.ts'
-import { type NetworkProblem, listNetworkProblems } from '../causes/nodes.ts'
+import { type NetworkProblem, listNetworkProblems, HEARTBEAT_FAILURE } from '../causes/nodes.ts'
 import { findConditionProblems, listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
@@ -41,7 +41,13 @@ export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] 
     ...(isDown(node) ? [] : findConditionProblems(node)),
     ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
   ])
-  return [...ofNodes, ...findSilence(facts), ...findNetworkProblem(facts), ...findWeakMajority(facts)]
+  return [
+    ...ofNodes,
+    ...findSilence(facts),
+    ...findSilentOnlyNode(facts),
+    ...findNetworkProblem(facts),
+    ...findWeakMajority(facts),
+  ]
 }
 
 function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFinding[] {
@@ -72,6 +78,22 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
       message: `The leader cannot reach the manager on ${name}${risk}`,
       advice: `Run "docker info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
       causes: [...listConditionCauses(node), ...(node.description?.diskNearlyFull ? [`disk/${node.id}`] : [])],
+    }),
+  ]
+}
+
+/** Any other node with this message is down. */
+function findSilentOnlyNode({ nodes, ownNodeId }: StatusFacts): readonly ProblemFinding[] {
+  const node = nodes.get(ownNodeId)
+  if (node?.status?.state !== NodeState.UNKNOWN || node.status.message !== HEARTBEAT_FAILURE) return []
+  const subject = toNodeSubject(node)
+  return [
+    createFinding('node-fault', `node/${node.id}`, {
+      critical: true,
+      subject,
+      message: `Node ${subject.name} sends no heartbeats to its own manager; containers keep running, but no task starts`,
+      advice: 'Read "journalctl -u essaimd" there',
+      causes: listConditionCauses(node),
     }),
   ]
 }

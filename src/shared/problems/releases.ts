@@ -57,7 +57,7 @@ const SUSPECT_KINDS: readonly string[] = [
   'route-errors',
 ]
 /** An earlier version would fail in the same way. */
-const MACHINE_CAUSES: readonly string[] = ['node-down', 'disk-full', 'volume-unavailable']
+const MACHINE_CAUSES: readonly string[] = ['node-down', 'node-fault', 'disk-full', 'volume-unavailable']
 
 /** If the finding's stack has had a release shortly before, adds that release and the way back to the advice. */
 export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {

@@ -1,9 +1,11 @@
 /** Finds the problem of a service. It has at most one, whose id stays the same when its kind changes. */
 import { NodeState, TaskState, UpdateState, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import type { ProblemKind } from '../api-types/status.ts'
+import { findBlockingCondition } from '../causes/conditions.ts'
 import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../causes/task-sentences.ts'
 import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
+import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname, isDown } from './nodes.ts'
@@ -40,6 +42,10 @@ const hasCompleted = (task: Task): boolean => toState(task) === TaskState.COMPLE
 const isWanted = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE && toState(task) <= TaskState.RUNNING
 const isStuck = (task: Task): boolean => isWanted(task) && toState(task) < TaskState.RUNNING && !!task.status?.error
 
+/** Returns true if a condition of the task's node would explain its state. A crash may be older than the condition. */
+const isVictim = (task: Task): boolean =>
+  toState(task) < TaskState.RUNNING || findTaskCause(task.status)?.code === 'node-fault'
+
 export function findServiceProblem(facts: StatusFacts, subject: CheckedService): ProblemFinding | undefined {
   const diagnosis = subject.isJob
     ? findFailedJob(facts, subject)
@@ -64,6 +70,7 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
     sinceMs,
     causes: [
       ...(task && hasFailed(task) ? [`node-pids/${task.nodeId}`] : []),
+      ...(task && isVictim(task) ? listConditionCauses(facts.nodes.get(task.nodeId)) : []),
       ...(cause?.code === 'disk-full' ? [`disk/${task?.nodeId ?? ''}`] : []),
       ...findVolumes(facts, named.name)
         .filter(({ missing, nodeId }) => missing || !facts.nodes.has(nodeId))
@@ -169,7 +176,8 @@ function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefi
   const previous = tasks.find((task) => task !== current)
   if (current === undefined)
     return previous && (hasFailed(previous) || isDown(nodes.get(previous.nodeId))) ? previous : undefined
-  if (isStuck(current) || isDown(nodes.get(current.nodeId))) return current
+  const node = nodes.get(current.nodeId)
+  if (isStuck(current) || isDown(node) || findBlockingCondition(node)) return current
   // Until the scheduler has looked at the replacement, only the task before it shows that a node was lost.
   if (previous && current.nodeId === '' && isDown(nodes.get(previous.nodeId))) return previous
   if (previous && hasFailed(previous) && previous.specVersion === current.specVersion) return previous

@@ -2,6 +2,7 @@
 import { NodeAvailability, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { formatStrayData, NO_FAILOVER } from '../base/volume-notices.ts'
 import { SHARED_LABEL } from '../service-spec/databases.ts'
+import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toServiceSubject, toVolumeSubject, type ProblemFinding } from './finding.ts'
 
@@ -84,7 +85,7 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
       subject,
       message: `Volume ${name} cannot leave node ${hostname}: ${volume.unmovable}`,
       advice: `Remove that obstacle, or let the tasks stay on ${hostname}`,
-      causes: [`node/${nodeId}`],
+      causes: [`node/${nodeId}`, ...listConditionCauses(nodes.get(nodeId))],
     })
   if (replication?.epoch !== volume.epoch || replication.notice === '') return undefined
   // A copy on a drained node stays current until another node has one, but it may not take over. That is planned.
@@ -98,6 +99,9 @@ function findVolumeProblem({ nodes }: StatusFacts, volume: Volume): ProblemFindi
     advice: replication.copies.some(({ lacks }) => lacks)
       ? `Give that node what it lacks; "essaim volume inspect ${name}" lists the copies`
       : `See its copies with "essaim volume inspect ${name}"`,
-    causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].map((each) => `node/${each}`),
+    causes: [nodeId, ...replication.copies.map((copy) => copy.nodeId)].flatMap((each) => [
+      `node/${each}`,
+      ...listConditionCauses(nodes.get(each)),
+    ]),
   })
 }

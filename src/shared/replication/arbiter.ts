@@ -59,6 +59,8 @@ export class Arbiter {
       const ledger = this.#ledger(report.volumeId, record, nowMs)
       const leaseMs = wantedLeaseMs(record.terms?.leaseMs ?? 0, request.restarting)
       ledger.owner = { nodeId, epoch: record.epoch, report, atMs: nowMs }
+      // This owner keeps asking during the takeover, which waits for the end of its leases.
+      if (record.revoked && report.hasFailedDisk === true) continue
       ledger.grants.add(nowMs, leaseMs)
       hearing.set(report.volumeId, { report, leaseMs })
     }

@@ -9,7 +9,7 @@
  */
 export { Arbiter } from './arbiter.ts'
 export type { Group, NodeSummary, Review, Sighting } from './group.ts'
-export { isInTime, planFence, renewalPeriodMs } from './lease.ts'
+export { isInTime, planFence, renewalPeriodMs, FAILED_DISK_MS } from './lease.ts'
 export { VolumeMember, type StoredMember } from './member.ts'
 export { mergeOptions, parseOptions, REPLICATED, type ReplicationOptions } from './options.ts'
 export { followRestore } from './review.ts'

@@ -7,6 +7,9 @@ const DRIFT_MARGIN = 1.2
 /** The lease across a planned restart of essaimd. A package upgrade takes about 10 s. */
 const RESTART_LEASE_MS = 60_000
 
+/** A failover can lose data, so an owner's read-only or hung disk gets this long to recover. */
+export const FAILED_DISK_MS = 60_000
+
 /** Time that the kernel may take to start a timeout. */
 const FENCE_SLACK_MS = 1_000
 

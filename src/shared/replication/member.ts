@@ -26,6 +26,8 @@ export interface PromiseRequest {
   readonly equal?: { readonly run: string; readonly atMs: number }
   /** The owner shuts down, and the volume is equal to `snapshot`. */
   readonly isClosed: boolean
+  /** For so long, nothing could be written to the volume. That time is no lag. */
+  readonly unwritableMs?: number
 }
 
 export interface PromiseReply {
@@ -199,12 +201,14 @@ export class VolumeMember {
     return request.snapshot !== '' && request.equal?.run !== reply.run
   }
 
-  reportAsOwner(nowMs: number): Omit<OwnerReport, 'volumeId' | 'problem'> {
+  /** @param unwritableMs see `PromiseRequest` */
+  reportAsOwner(nowMs: number, unwritableMs = 0): Omit<OwnerReport, 'volumeId' | 'problem'> {
     const { record, closedVersion } = this.#stored
     const lagsMs: Record<string, number> = {}
     // Without lags, the leader drops the standbys. That is due after the shutdown: during it, none could take over.
     if (closedVersion === 0 || this.#isClosing)
-      for (const [nodeId, { has }] of this.#copies) if (has) lagsMs[nodeId] = Math.ceil(nowMs - has.equalAtMs)
+      for (const [nodeId, { has }] of this.#copies)
+        if (has) lagsMs[nodeId] = Math.max(0, Math.ceil(nowMs - unwritableMs - has.equalAtMs))
     return {
       epoch: record.epoch,
       enforcedVersion: Math.min(this.#enforcedVersion, this.#saved?.record.version ?? 0),
@@ -261,7 +265,7 @@ export class VolumeMember {
     this.#promises.add(nowMs, wantedMs)
     this.#change({
       longestPromiseMs: this.#promises.longestToStore(nowMs, leaseMs),
-      isStale: nowMs - (this.#equalAtMs ?? -Infinity) > maxLagMs,
+      isStale: nowMs - (request.unwritableMs ?? 0) - (this.#equalAtMs ?? -Infinity) > maxLagMs,
     })
     return () => reply(this.isSaved ? wantedMs : 0)
   }

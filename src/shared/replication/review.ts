@@ -4,7 +4,7 @@ import { Replication, type VolumeCopy } from '../../../proto/gen/objects.ts'
 import { nameNode, type Group, type GroupVolume, type Review, type Sighting } from './group.ts'
 import { toLeaseMs } from './lease.ts'
 import { placeCopies } from './placement.ts'
-import { describeTakeovers, findSuccessor, isFenced } from './takeover.ts'
+import { describeTakeovers, findSuccessor, isFenced, type Successor } from './takeover.ts'
 
 /** The new records, in the order of the group's volumes. Their versions are not raised yet. */
 interface Decision {
@@ -63,6 +63,8 @@ export function decide(group: Group, sightings: readonly Sighting[], recoveredAt
     silentForMs >= group.options.waitMs || (owner === undefined && record.revoked) || (isForced(record) && isDown)
   if (sightings.some(isLost)) return decideWithoutOwner(group, sightings)
   if (sightings.some(({ owner }) => owner === undefined)) return { records: sightings.map(({ record }) => record) }
+  const successor = findSuccessorOfFailedDisk(group, sightings)
+  if (successor !== undefined) return decideTakeover(group, sightings, successor)
   const nodeIds = placeCopies(group, sightings)
   return { records: sightings.map((sighting, index) => decideWithOwner(group, sighting, nodeIds, index)) }
 }
@@ -109,7 +111,21 @@ function decideWithoutOwner(group: Group, sightings: readonly Sighting[]): Decis
   }
   // A long lease is for a restart of essaimd. Revoking it would pause the owner when essaimd is back.
   if (sightings.some(({ leasedForMs }) => leasedForMs > 0)) return { records }
-  const notice = `${nameNode(group, successor.nodeId)} is taking over from ${owner}`
+  return decideTakeover(group, sightings, successor)
+}
+
+/** Such an owner may still serve reads. So it loses its lease only while a standby can take over. */
+function findSuccessorOfFailedDisk(group: Group, sightings: readonly Sighting[]): Successor | undefined {
+  const hasFailed = sightings.every(({ owner, record }) => owner?.hasFailedDisk === true && !isForced(record))
+  if (!hasFailed || !group.options.automatic || group.obstacle !== '') return undefined
+  const successor = findSuccessor(group, sightings)
+  return successor && !group.hasFailed(successor.nodeId) ? successor : undefined
+}
+
+/** Revokes the records, and starts the takeover once the owner is fenced. */
+function decideTakeover(group: Group, sightings: readonly Sighting[], successor: Successor): Decision {
+  const records = sightings.map(({ record }) => record)
+  const notice = `${nameNode(group, successor.nodeId)} is taking over from ${nameNode(group, group.ownerId)}`
   if (!isFenced(sightings, successor))
     return { records: records.map((record) => ({ ...record, revoked: true, notice })) }
   const takeovers = describeTakeovers(group, sightings, successor)

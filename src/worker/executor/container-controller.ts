@@ -130,6 +130,8 @@ class ContainerController {
   #id: string | undefined
   /** False if an earlier essaimd has created the container. */
   #isCreatedHere = false
+  /** A start that fails late leaves a start time in the container's state, although its program has not run. */
+  #hasFailedStart = false
   /** Resolves when the container was started, could not be started, or is no longer needed. */
   readonly #startSettled = Promise.withResolvers<undefined>()
 
@@ -266,7 +268,7 @@ class ContainerController {
   }
 
   async #startOnce(container: BriefInspect, signal: AbortSignal): Promise<void> {
-    if (!container.State.StartedAt.startsWith(NEVER_STARTED)) return
+    if (!container.State.StartedAt.startsWith(NEVER_STARTED) && !this.#hasFailedStart) return
     await this.#components.networkSettled(signal)
     await this.#components.starts(async () => {
       signal.throwIfAborted()
@@ -289,7 +291,9 @@ class ContainerController {
   async #startContainer(id: string): Promise<void> {
     try {
       await this.#components.engine.startContainer(id)
+      this.#hasFailedStart = false
     } catch (error) {
+      this.#hasFailedStart = true
       if (hasCode(error, 'database-in-use')) throw error
       throw new EssaimError({
         class: 'internal',

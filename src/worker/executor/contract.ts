@@ -39,7 +39,7 @@ export interface TaskController {
   prepare(signal: AbortSignal): Promise<void>
   /**
    * Starts the task. Resolves when it runs or, with a health check, when it is healthy. Rejects with the code
-   * `task-exited` if it ends before. After a rejection with the code `database-in-use`, it can be called again.
+   * `task-exited` if it ends before. After any other rejection, it can be called again.
    *
    * @param launched called before the wait for the health check
    */

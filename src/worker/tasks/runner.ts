@@ -7,6 +7,7 @@ import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import type { TaskController } from '../executor/contract.ts'
+import type { FaultGuard } from './node-faults.ts'
 import {
   afterExit,
   afterFailure,
@@ -22,6 +23,7 @@ export interface RunnerComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly nodeId: string
+  readonly guard?: FaultGuard | undefined
   controller(task: () => Task): TaskController
   report(taskId: string, status: TaskStatus): void
   /** Resolves when a task may start. See `StartGate`. */
@@ -185,10 +187,8 @@ export class TaskRunner {
     try {
       if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
-        await untilAborted(
-          kind === 'start' ? this.#start(operation.signal) : this.#controller[kind](operation.signal),
-          kind === 'shutdown' ? this.#abandoned.signal : undefined,
-        )
+        if (kind === 'shutdown') await untilAborted(this.#controller.shutdown(operation.signal), this.#abandoned.signal)
+        else await this.#runGuarded(kind, operation.signal)
         if (kind === 'start')
           await this.#controller.untilListening?.(operation.signal, (error) =>
             this.#advance({ state: TaskState.STARTING, message: 'starting', error, cause: { code: 'port-closed' } }),
@@ -203,7 +203,18 @@ export class TaskRunner {
     } finally {
       this.#operation = undefined
     }
-    await this.#advanceWithFacts(outcome)
+    const { guard } = this.#components
+    await this.#advanceWithFacts(guard ? await guard.attribute(outcome) : outcome)
+  }
+
+  /** Prepares or starts the task. While its node cannot do that, the task waits, and its status says why. */
+  #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal): Promise<void> {
+    const step = (): Promise<void> => (kind === 'start' ? this.#start(signal) : this.#controller.prepare(signal))
+    const explain = (error: string): void => {
+      const { state, message } = this.#status
+      this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'node-fault' } })
+    }
+    return this.#components.guard?.run(this.#task, step, explain, signal) ?? step()
   }
 
   /** Starts the task. While another database server uses its files, the task waits, and its status says why. */

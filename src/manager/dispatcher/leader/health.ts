@@ -2,6 +2,7 @@
 import type { HealthReport } from '../../../../proto/gen/dispatcher.ts'
 import type { Node } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
+import { readDate } from '../../../shared/base/dates.ts'
 import { hasCondition, parseConditions, type KnownCondition } from '../../../shared/causes/conditions.ts'
 
 /** A node checks its conditions every 5 s, unless a system call blocks its main thread. */
@@ -62,7 +63,8 @@ export class HealthTracker {
   #referenceOffsetMs(nowMs: number): number {
     if (nowMs - this.#reference.atMs >= REFERENCE_VALID_MS) {
       const offsetsMs = [...this.#offsetsMs.values()]
-      if (offsetsMs.length % 2 === 0) offsetsMs.push(this.#clock.wallMs() - nowMs)
+      const { earliestMs, latestMs, isSetBack } = readDate(this.#clock)
+      if (offsetsMs.length % 2 === 0) offsetsMs.push((isSetBack ? earliestMs : latestMs) - nowMs)
       offsetsMs.sort((left, right) => left - right)
       this.#reference = { offsetMs: offsetsMs[(offsetsMs.length - 1) / 2] ?? 0, atMs: nowMs }
     }

@@ -298,10 +298,18 @@ export class LeaderHub implements ProgrammedTracker {
     }
     for (const nodeId of down) {
       this.#health.forget(nodeId)
-      this.#writes.addNode(nodeId, { state: NodeState.DOWN, message: HEARTBEAT_FAILURE })
-      this.#components.logger.warn({ nodeId }, 'node is down')
+      // The only node runs this manager, so it is not down. Its tasks would be stopped, and have nowhere else to go.
+      const isAlone = this.#isOnlyNode(nodeId)
+      this.#writes.addNode(nodeId, { state: isAlone ? NodeState.UNKNOWN : NodeState.DOWN, message: HEARTBEAT_FAILURE })
+      this.#components.logger.warn({ nodeId }, isAlone ? 'the only node sends no heartbeats' : 'node is down')
     }
     if (down.length > 0) this.#sessionsChanged()
+  }
+
+  #isOnlyNode(nodeId: string): boolean {
+    return this.#components.store.view(
+      (view) => view.count('node') === 1 && view.get('node', nodeId)?.role === NodeRole.MANAGER,
+    )
   }
 
   #roundTripMs(nodeId: string): number {

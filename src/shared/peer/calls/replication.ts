@@ -12,6 +12,7 @@ const PROMISE_ASKED = z.object({
   version: z.number(),
   isRestarting: z.boolean(),
   isClosed: z.boolean(),
+  unwritableMs: z.exactOptional(z.number()),
   snapshot: z.union([z.literal(''), SNAPSHOT]),
   equal: z.exactOptional(z.object({ run: z.string(), atMs: z.number() })),
 })

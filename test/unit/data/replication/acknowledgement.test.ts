@@ -29,6 +29,7 @@ function createOwner(context: TestContext) {
     clock: new ManualClock(),
     logger: { warn: ignore, error: ignore },
     disk: { find: () => ({ dataId: 'd', generation: 0, path: folder, referrers: ['running', 'ended'] }) },
+    dataRootProbe: { unwritableMs: 0 },
     plane: {
       sandbox: (id: string) => (id === 'running' ? {} : undefined),
       changeFences: async (changes: readonly FenceChange[]) => changes.map(() => kernel.error),
@@ -43,7 +44,7 @@ function createOwner(context: TestContext) {
   const file = join(folder, 'state')
   const holdings = new Holdings(components, { nodeId: 'a', file })
   holdings.join(renewal, record, false)
-  const parts = { holdings, fences: new Fences(components, holdings), answered: ignore }
+  const parts = { holdings, fences: new Fences(components, holdings), probe: { unwritableMs: 0 }, answered: ignore }
   const leases = new Leases(components, parts as unknown as LeaseParts)
   /** Returns the report that follows an answer of the leader. */
   const renew = async (): Promise<Partial<OwnerReport>> => {

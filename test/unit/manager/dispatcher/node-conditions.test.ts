@@ -7,7 +7,7 @@ import {
   type RelayDown,
   type RelayUp,
 } from '../../../../proto/gen/dispatcher.ts'
-import { Cluster, Node, NodeState } from '../../../../proto/gen/objects.ts'
+import { Cluster, Node, NodeRole, NodeState } from '../../../../proto/gen/objects.ts'
 import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { LeaderHub } from '../../../../src/manager/dispatcher/leader/hub.ts'
 import { heartbeatTimings } from '../../../../src/manager/dispatcher/timings.ts'
@@ -31,7 +31,8 @@ async function startLeader(context: TestContext, nodeIds: readonly string[], fea
   proposer.attach(store)
   await store.update((view) => {
     view.create('cluster', Cluster.fromPartial({ id: 'cluster', featureLevel }))
-    for (const id of nodeIds) view.create('node', Node.fromPartial({ id, status: { state: NodeState.READY } }))
+    for (const id of nodeIds)
+      view.create('node', Node.fromPartial({ id, role: NodeRole.MANAGER, status: { state: NodeState.READY } }))
   })
   const hub = new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 3 }, {}))
   context.after(() => hub.stop())
@@ -102,4 +103,14 @@ test('the clock that deviates from the majority is wrong, also if the leader agr
 test('a few delayed heartbeats do not look like a wrong clock', async (context) => {
   const { report } = await startLeader(context, ['a', 'b', 'c'])
   assert.deepEqual(await report(5_000, { b: { aheadMs: -120_000 } }), [])
+})
+
+test('the only node is never declared down, and is ready with its next heartbeat', async (context) => {
+  const { clock, store, report } = await startLeader(context, ['a'])
+  const readState = () => store.view((view) => view.get('node', 'a')?.status?.state)
+  await report(1_000)
+  await clock.advance(60_000)
+  assert.equal(readState(), NodeState.UNKNOWN)
+  await report(1_000)
+  assert.equal(readState(), NodeState.READY)
 })

@@ -1,0 +1,68 @@
+/** Finds out whether a file system still stores data, with a real synced write on the thread pool. */
+import { constants, writeFile } from 'node:fs/promises'
+import type { Clock } from './clock.ts'
+import { messageOf, systemErrorCode } from './errors.ts'
+
+/** A saturated disk needs some seconds for a synced write. */
+const HUNG_AFTER_MS = 15_000
+/** Without O_TRUNC, the write needs no new block on most file systems. */
+const FLAGS = constants.O_WRONLY | constants.O_CREAT | constants.O_DSYNC
+
+export interface WriteFailure {
+  readonly kind: 'disk-read-only' | 'disk-hung' | 'disk-full'
+  readonly detail: string
+}
+
+/** Other errors, such as EMFILE, say nothing about the disk. */
+const KINDS: Readonly<Record<string, WriteFailure['kind']>> = {
+  EROFS: 'disk-read-only',
+  EIO: 'disk-read-only',
+  ENOSPC: 'disk-full',
+  EDQUOT: 'disk-full',
+}
+
+export class WriteProbe {
+  readonly #clock: Clock
+  readonly #file: string
+  #pending: { readonly startedMs: number; readonly done: Promise<void> } | undefined
+  #refusal: WriteFailure | undefined
+  #readOnlySinceMs: number | undefined
+
+  constructor(clock: Clock, file: string) {
+    this.#clock = clock
+    this.#file = file
+  }
+
+  /** Starts a write unless one is pending, and resolves when it has ended. Never rejects, but hangs with the disk. */
+  check(): Promise<void> {
+    this.#pending ??= {
+      startedMs: this.#clock.monotonicMs(),
+      done: this.#write().finally(() => (this.#pending = undefined)),
+    }
+    return this.#pending.done
+  }
+
+  get failure(): WriteFailure | undefined {
+    const pendingMs = this.#pending ? this.#clock.monotonicMs() - this.#pending.startedMs : 0
+    if (pendingMs < HUNG_AFTER_MS) return this.#refusal
+    return { kind: 'disk-hung', detail: `a write to ${this.#file} does not complete` }
+  }
+
+  /** For how long no write has completed. Each write that a slow disk completes resets it, and a full disk has 0. */
+  get unwritableMs(): number {
+    const sinceMs = this.#readOnlySinceMs ?? this.#pending?.startedMs
+    return sinceMs === undefined ? 0 : Math.floor(this.#clock.monotonicMs() - sinceMs)
+  }
+
+  async #write(): Promise<void> {
+    try {
+      await writeFile(this.#file, 'essaimd rewrites this file to check the disk\n', { flag: FLAGS, mode: 0o600 })
+      this.#refusal = undefined
+    } catch (error) {
+      const kind = KINDS[systemErrorCode(error) ?? '']
+      if (kind !== undefined) this.#refusal = { kind, detail: messageOf(error) }
+    }
+    if (this.#refusal?.kind === 'disk-read-only') this.#readOnlySinceMs ??= this.#pending?.startedMs
+    else this.#readOnlySinceMs = undefined
+  }
+}
