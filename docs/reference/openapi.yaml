@@ -1812,12 +1812,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  ID:
-                    type: string
-                required:
-                  - ID
+                $ref: "#/components/schemas/CreatedRun"
         default:
           $ref: "#/components/responses/Error"
   /stacks/{name}/variables:
@@ -3223,6 +3218,21 @@ components:
         - Nodes
         - Services
       description: A viewer or deployer gets the problems of nodes and of its own stacks.
+    CreatedRun:
+      type: object
+      properties:
+        ID:
+          type: string
+        DataTime:
+          description: "With `At`: the time of the data."
+          type: string
+          format: date-time
+        RunsServer:
+          description: The container runs the service's database on that data, instead of `Cmd`. At `running`, start the command
+            with an exec.
+          type: boolean
+      required:
+        - ID
     CurrentUsage:
       type: object
       properties:
@@ -3549,6 +3559,11 @@ components:
         At:
           description: The newest restore point or backup up to this time is used.
           type: string
+        Keep:
+          description: The other volumes of the same tasks that stay as they are. Each must be either here or in `Volumes`.
+          type: array
+          items:
+            type: string
         As:
           description: The name of a new volume to restore into.
           type: string
@@ -5413,6 +5428,11 @@ components:
           description: "Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the
             last deployment."
           type: boolean
+        Keep:
+          description: "With `Data`: the volumes and host directories that stay as they are."
+          type: array
+          items:
+            type: string
         OldVariables:
           description: Whether the services get the values that the variables had in that release. By default, they get the
             current ones.
@@ -5787,6 +5807,9 @@ components:
           type: string
         Tty:
           type: boolean
+        At:
+          description: Runs without a network, on a copy of the newest restore point or backup up to this time.
+          type: string
       required:
         - Service
       additionalProperties: false
@@ -6660,6 +6683,11 @@ components:
         At:
           description: The newest backup up to this time is used.
           type: string
+        Keep:
+          description: The other volumes of the same tasks that stay as they are. Each must be either here or in `Volumes`.
+          type: array
+          items:
+            type: string
         As:
           description: The name of a new volume to restore into.
           type: string

@@ -178,6 +178,9 @@ export interface StartRestoreRequest {
   readonly dryRun: boolean;
   /** The backups to use instead of those that `at_ms` chooses, by the ids of their repositories. */
   readonly snapshotIds: { [key: string]: string };
+  /** Refuses to leave the volumes of a task at different times, except for the volumes in `keep`. */
+  readonly checksCompanions: boolean;
+  readonly keep: readonly string[];
 }
 
 export interface StartRestoreRequest_SnapshotIdsEntry {
@@ -1198,6 +1201,8 @@ function createBaseStartRestoreRequest(): StartRestoreRequest {
     points: [],
     dryRun: false,
     snapshotIds: {},
+    checksCompanions: false,
+    keep: [],
   };
 }
 
@@ -1230,6 +1235,12 @@ export const StartRestoreRequest = {
     Object.entries(message.snapshotIds).forEach(([key, value]) => {
       StartRestoreRequest_SnapshotIdsEntry.encode({ key: key as any, value }, writer.uint32(74).fork()).ldelim();
     });
+    if (message.checksCompanions !== false) {
+      writer.uint32(1200).bool(message.checksCompanions);
+    }
+    for (const v of message.keep) {
+      writer.uint32(1210).string(v!);
+    }
     return writer;
   },
 
@@ -1306,6 +1317,20 @@ export const StartRestoreRequest = {
             message.snapshotIds[entry9.key] = entry9.value;
           }
           continue;
+        case 150:
+          if (tag !== 1200) {
+            break;
+          }
+
+          message.checksCompanions = reader.bool();
+          continue;
+        case 151:
+          if (tag !== 1210) {
+            break;
+          }
+
+          message.keep.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1337,6 +1362,8 @@ export const StartRestoreRequest = {
       },
       {},
     );
+    message.checksCompanions = object.checksCompanions ?? false;
+    message.keep = object.keep?.map((e) => e) || [];
     return message;
   },
 };

@@ -1584,6 +1584,20 @@ export interface Task_OneOff {
   readonly fromRelease: boolean;
   /** It has no client. It takes the place of a missing service, for as long as a command runs in its stack. */
   readonly isDependency: boolean;
+  /** For `stack run --at`. Such a task has no network. */
+  readonly earlier?: Task_EarlierData | undefined;
+}
+
+export interface Task_EarlierData {
+  /** By the targets of anonymous volumes. The node fills each as if it carried out that volume's `operation`. */
+  readonly volumes: { [key: string]: Volume };
+  /** The kind of database that the task runs, or "". The client then runs its command beside the server. */
+  readonly database: string;
+}
+
+export interface Task_EarlierData_VolumesEntry {
+  readonly key: string;
+  readonly value: Volume | undefined;
 }
 
 /** The settings of a stack. Like its grants and variables, they outlast its services. Stacks of earlier builds have none. */
@@ -12658,7 +12672,7 @@ export const Task_Predecessor = {
 };
 
 function createBaseTask_OneOff(): Task_OneOff {
-  return { userId: "", seenAtMs: 0, endReason: "", fromRelease: false, isDependency: false };
+  return { userId: "", seenAtMs: 0, endReason: "", fromRelease: false, isDependency: false, earlier: undefined };
 }
 
 export const Task_OneOff = {
@@ -12677,6 +12691,9 @@ export const Task_OneOff = {
     }
     if (message.isDependency !== false) {
       writer.uint32(40).bool(message.isDependency);
+    }
+    if (message.earlier !== undefined) {
+      Task_EarlierData.encode(message.earlier, writer.uint32(1202).fork()).ldelim();
     }
     return writer;
   },
@@ -12723,6 +12740,13 @@ export const Task_OneOff = {
 
           message.isDependency = reader.bool();
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.earlier = Task_EarlierData.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -12742,6 +12766,131 @@ export const Task_OneOff = {
     message.endReason = object.endReason ?? "";
     message.fromRelease = object.fromRelease ?? false;
     message.isDependency = object.isDependency ?? false;
+    message.earlier = (object.earlier !== undefined && object.earlier !== null)
+      ? Task_EarlierData.fromPartial(object.earlier)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTask_EarlierData(): Task_EarlierData {
+  return { volumes: {}, database: "" };
+}
+
+export const Task_EarlierData = {
+  encode(message: Task_EarlierData, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    Object.entries(message.volumes).forEach(([key, value]) => {
+      Task_EarlierData_VolumesEntry.encode({ key: key as any, value }, writer.uint32(10).fork()).ldelim();
+    });
+    if (message.database !== "") {
+      writer.uint32(18).string(message.database);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Task_EarlierData {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTask_EarlierData() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          const entry1 = Task_EarlierData_VolumesEntry.decode(reader, reader.uint32());
+          if (entry1.value !== undefined) {
+            message.volumes[entry1.key] = entry1.value;
+          }
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.database = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Task_EarlierData>): Task_EarlierData {
+    return Task_EarlierData.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Task_EarlierData>): Task_EarlierData {
+    const message = createBaseTask_EarlierData() as any;
+    message.volumes = Object.entries(object.volumes ?? {}).reduce<{ [key: string]: Volume }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = Volume.fromPartial(value);
+      }
+      return acc;
+    }, {});
+    message.database = object.database ?? "";
+    return message;
+  },
+};
+
+function createBaseTask_EarlierData_VolumesEntry(): Task_EarlierData_VolumesEntry {
+  return { key: "", value: undefined };
+}
+
+export const Task_EarlierData_VolumesEntry = {
+  encode(message: Task_EarlierData_VolumesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== undefined) {
+      Volume.encode(message.value, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Task_EarlierData_VolumesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTask_EarlierData_VolumesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = Volume.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Task_EarlierData_VolumesEntry>): Task_EarlierData_VolumesEntry {
+    return Task_EarlierData_VolumesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Task_EarlierData_VolumesEntry>): Task_EarlierData_VolumesEntry {
+    const message = createBaseTask_EarlierData_VolumesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = (object.value !== undefined && object.value !== null)
+      ? Volume.fromPartial(object.value)
+      : undefined;
     return message;
   },
 };

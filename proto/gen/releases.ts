@@ -112,7 +112,11 @@ export interface RollbackTarget {
   /** The volumes return to their restore points too. */
   readonly data: boolean;
   /** The services get the values that the variables had in that release. */
-  readonly oldVariables?: boolean | undefined;
+  readonly oldVariables?:
+    | boolean
+    | undefined;
+  /** With `data`: the volumes and host directories that stay as they are. */
+  readonly keep: readonly string[];
 }
 
 export interface ReleaseSelector {
@@ -853,7 +857,7 @@ export const VariablesTarget = {
 };
 
 function createBaseRollbackTarget(): RollbackTarget {
-  return { number: 0, olderDatabases: false, data: false, oldVariables: undefined };
+  return { number: 0, olderDatabases: false, data: false, oldVariables: undefined, keep: [] };
 }
 
 export const RollbackTarget = {
@@ -869,6 +873,9 @@ export const RollbackTarget = {
     }
     if (message.oldVariables !== undefined) {
       writer.uint32(880).bool(message.oldVariables);
+    }
+    for (const v of message.keep) {
+      writer.uint32(1202).string(v!);
     }
     return writer;
   },
@@ -908,6 +915,13 @@ export const RollbackTarget = {
 
           message.oldVariables = reader.bool();
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.keep.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -926,6 +940,7 @@ export const RollbackTarget = {
     message.olderDatabases = object.olderDatabases ?? false;
     message.data = object.data ?? false;
     message.oldVariables = object.oldVariables ?? undefined;
+    message.keep = object.keep?.map((e) => e) || [];
     return message;
   },
 };

@@ -6,6 +6,7 @@
 
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
+import { StartRestoreRequest } from "./backup.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -22,6 +23,8 @@ export interface CreateRunRequest {
   readonly user: string;
   readonly workingDir: string;
   readonly tty: boolean;
+  /** The restore points and backups that take the place of the service's volumes. */
+  readonly earlier?: StartRestoreRequest | undefined;
 }
 
 export interface RunStatus {
@@ -29,11 +32,25 @@ export interface RunStatus {
   /** See `RunProgress` in src/shared/api-types/routes/runs.ts. */
   readonly state: string;
   readonly message: string;
-  readonly exitCode?: number | undefined;
+  readonly exitCode?:
+    | number
+    | undefined;
+  /** Only in the reply to `CreateRun`. See `Task.EarlierData.database`. */
+  readonly runsServer?: boolean | undefined;
 }
 
 function createBaseCreateRunRequest(): CreateRunRequest {
-  return { stack: "", service: "", command: [], entrypoint: [], env: [], user: "", workingDir: "", tty: false };
+  return {
+    stack: "",
+    service: "",
+    command: [],
+    entrypoint: [],
+    env: [],
+    user: "",
+    workingDir: "",
+    tty: false,
+    earlier: undefined,
+  };
 }
 
 export const CreateRunRequest = {
@@ -61,6 +78,9 @@ export const CreateRunRequest = {
     }
     if (message.tty !== false) {
       writer.uint32(64).bool(message.tty);
+    }
+    if (message.earlier !== undefined) {
+      StartRestoreRequest.encode(message.earlier, writer.uint32(74).fork()).ldelim();
     }
     return writer;
   },
@@ -128,6 +148,13 @@ export const CreateRunRequest = {
 
           message.tty = reader.bool();
           continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.earlier = StartRestoreRequest.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -150,12 +177,15 @@ export const CreateRunRequest = {
     message.user = object.user ?? "";
     message.workingDir = object.workingDir ?? "";
     message.tty = object.tty ?? false;
+    message.earlier = (object.earlier !== undefined && object.earlier !== null)
+      ? StartRestoreRequest.fromPartial(object.earlier)
+      : undefined;
     return message;
   },
 };
 
 function createBaseRunStatus(): RunStatus {
-  return { taskId: "", state: "", message: "", exitCode: undefined };
+  return { taskId: "", state: "", message: "", exitCode: undefined, runsServer: undefined };
 }
 
 export const RunStatus = {
@@ -171,6 +201,9 @@ export const RunStatus = {
     }
     if (message.exitCode !== undefined) {
       writer.uint32(32).int64(message.exitCode);
+    }
+    if (message.runsServer !== undefined) {
+      writer.uint32(40).bool(message.runsServer);
     }
     return writer;
   },
@@ -210,6 +243,13 @@ export const RunStatus = {
 
           message.exitCode = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.runsServer = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -228,6 +268,7 @@ export const RunStatus = {
     message.state = object.state ?? "";
     message.message = object.message ?? "";
     message.exitCode = object.exitCode ?? undefined;
+    message.runsServer = object.runsServer ?? undefined;
     return message;
   },
 };

@@ -9,6 +9,7 @@ import { confirmed } from './confirm.ts'
 
 export const RESTORE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
+  { flags: '--keep <volume>', list: true, help: 'Leave this other volume of the same tasks as it is' },
   {
     flags: '--node <node>',
     help: 'Node that gets a backup (default: the node of the volume, or another one if that is down)',
@@ -34,7 +35,7 @@ export async function restoreVolumes(
   // With an unset shell variable, `--as` would replace the live data.
   const empty = ['as', 'at', 'point'].find((flag) => [options[flag]].flat().includes(''))
   if (empty !== undefined) throw invalidArgument('bad-restore', `--${empty} must not be empty`)
-  const wanted = { ...chosen, At: at, As: as, Node: node, Stack: stack }
+  const wanted = { ...chosen, At: at, As: as, Node: node, Stack: stack, Keep: options['keep'] as string[] | undefined }
   const asks = cli.stdin.isTTY && options['yes'] !== true && as === undefined
   const body = asks ? await askAbout(cli, wanted) : wanted
   if (body === undefined) {
@@ -70,7 +71,11 @@ async function askAbout(cli: Cli, wanted: HistoryRestoreRequest): Promise<Histor
   return { ...wanted, At: undefined, Points: plan.map(({ Source }) => Source.ID) }
 }
 
-function report(cli: Cli, restored: readonly RestoredVolume[], { As, Volumes = [] }: HistoryRestoreRequest): void {
+function report(
+  cli: Cli,
+  restored: readonly RestoredVolume[],
+  { As, Volumes = [], Keep = [] }: HistoryRestoreRequest,
+): void {
   for (const volume of restored) {
     const { Time, KeptAs, Stack, Warning } = volume
     const owner = As !== undefined && Stack ? `; it belongs to the stack ${Stack}` : ''
@@ -81,6 +86,7 @@ function report(cli: Cli, restored: readonly RestoredVolume[], { As, Volumes = [
   }
   const undoable = restored.filter(({ UndoPoint }) => UndoPoint !== undefined)
   const names = undoable.map(({ Name, Node }) => (Volumes.includes(Name) ? Name : `${Name}@${Node}`))
+  const words = [...Keep.map((name) => `--keep ${name}`), ...names]
   const point = undoable[0]?.UndoPoint
-  if (point !== undefined) cli.stderr.write(`To undo this: essaim volume restore --point ${point} ${names.join(' ')}\n`)
+  if (point !== undefined) cli.stderr.write(`To undo this: essaim volume restore --point ${point} ${words.join(' ')}\n`)
 }

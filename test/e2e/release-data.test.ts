@@ -58,10 +58,11 @@ test('a rollback with data brings back a dropped column and deleted files, and t
   assert.equal(await queryShop(w1, 'select distinct code from visits'), 'one')
 })
 
-test("a deployer's second rollback with data undoes the first", async () => {
+test("a deployer's second rollback with data only names the command that undoes the first", async () => {
   await run('essaim api enable')
   await users.add('dev', '--role deployer --stack shop')
-  await users.run('dev', ROLL_BACK)
+  await assert.rejects(users.run('dev', ROLL_BACK), /to undo it, run "essaim stack rollback --data shop 2"/)
+  await users.run('dev', `${ROLL_BACK} 2`)
   assert.equal(await readCustomers(), 'Ada')
   assert.equal(await readCodeAndUploads(), 'two')
 })

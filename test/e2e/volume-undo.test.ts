@@ -31,8 +31,10 @@ async function inTask(service: string, ...command: readonly string[]): Promise<s
   const { host, container } = await runningTask(cluster, m1, service)
   return await host.docker('exec', container, ...command)
 }
-const sql = (text: string, service = 'shop_db'): Promise<string> =>
-  eventually(`${service} to answer`, () => inTask(service, 'psql', '-h', '127.0.0.1', '-U', 'postgres', '-Atc', text))
+const sql = (text: string): Promise<string> =>
+  eventually('the database to answer', () =>
+    inTask('shop_db', 'psql', '-h', '127.0.0.1', '-U', 'postgres', '-Atc', text),
+  )
 const readOrders = (): Promise<string> => sql("select string_agg(id::text, ',' order by id) from orders")
 const historyOf = async (volume: string) =>
   ((await m1.api('GET', `/volume-history?volume=${volume}`)).body as VolumeHistory).Entries
@@ -146,10 +148,8 @@ test('a second server shows the rows from before a DELETE, while the first keeps
   await eventually('the point of the next minute', hasPoint, 90_000)
   beforeMistake = new Date().toISOString()
   await sql('delete from orders; insert into orders values (4)')
-  const [restore = '', create = '', ...rest] = commands('You need only some of the old data')
-  await shell.run(`${restore.replace('10m', beforeMistake)}\n${create}`)
-  await sql('select 1', 'old')
-  assert.match(await shell.run([...rest, 'cat orders.sql'].join('\n')), /^1\n2\n3$/m)
+  const dump = commands('You need only some of the old data').join('\n').replace('10m', beforeMistake)
+  assert.match(await users.run('anna', `${dump}; cat orders.sql`), /^1\n2\n3$/m)
   assert.equal(await readOrders(), '4')
 })
 

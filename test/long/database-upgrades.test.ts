@@ -57,23 +57,20 @@ scenario('a built database in a subfolder of a replicated volume is upgraded, an
   assert.match(await stack.refuse({ image: 'postgres:15' }), /PostgreSQL 15 cannot open the files of version 17/)
 })
 
-scenario(
-  'only a rollback with data returns to the old version and its files, and a second one to the new',
-  async () => {
-    await using stack = await start('undone', { driver: 'replicated' })
-    await stack.change(NEXT_VERSION, UPGRADE)
-    assert.equal(await stack.check(), '17')
-    assert.match(
-      await scene.run('essaim stack rollback --dry-run undone 2>&1'),
-      /the database undone_db stays as it is/,
-    )
-    for (const version of [/^t PostgreSQL 15/, /^t PostgreSQL 17/]) {
-      await scene.run('essaim stack rollback --data undone')
-      assert.match(await stack.database.query('select count(*) > 0, version() from ledger'), version)
-      await stack.database.moreRows()
-    }
-  },
-)
+scenario('only a rollback with data returns to the old version and its files, and its undo to the new', async () => {
+  await using stack = await start('undone', { driver: 'replicated' })
+  await stack.change(NEXT_VERSION, UPGRADE)
+  assert.equal(await stack.check(), '17')
+  assert.match(await scene.run('essaim stack rollback --dry-run undone 2>&1'), /the database undone_db stays as it is/)
+  for (const [target, version] of [
+    ['', /^t PostgreSQL 15/],
+    ['2', /^t PostgreSQL 17/],
+  ] as const) {
+    await scene.run(`essaim stack rollback --data undone ${target}`)
+    assert.match(await stack.database.query('select count(*) > 0, version() from ledger'), version)
+    await stack.database.moreRows()
+  }
+})
 
 scenario("a bot's commit is refused, its revert needs no consent, and --redeploy upgrades", async () => {
   await using stack = new GuardedStack(scene.cluster, 'bot', { pgdata: DATA })

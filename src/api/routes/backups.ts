@@ -162,11 +162,19 @@ async function restore(
   ctx: RouteCall<'POST /backups/restore'>,
   deps: BackupRouteDeps,
 ): Promise<readonly RestoredVolume[]> {
-  const { Volumes = [], At, As = '', Node = '', Stack = '' } = ctx.body
+  const { Volumes = [], Keep = [], At, As = '', Node = '', Stack = '' } = ctx.body
   if (Volumes.length === 0) throw invalidArgument('bad-restore', 'name at least one volume')
   const { Items } = toBackupStatus(await withTarget(ctx, deps))
   const repositories = Volumes.map((name) => findSubject(Items, name, ({ Backups }) => Backups.length > 0).Repository)
-  const request = { repositories, atMs: parseTime(At, deps.nowMs()), asName: As, node: Node, stack: Stack }
+  const request = {
+    repositories,
+    atMs: parseTime(At, deps.nowMs()),
+    asName: As,
+    node: Node,
+    stack: Stack,
+    checksCompanions: true,
+    keep: Keep,
+  }
   return await (await deps.commands()).restore({ ...request, deployerId: deployerOf(ctx)?.id }, ctx.signal)
 }
 

@@ -155,10 +155,12 @@ export async function toReleaseRequest(
   if ((sent.Services === undefined) === (sent.RollbackTo === undefined))
     throw badRelease('Services', 'or RollbackTo must be given, but not both')
   if (sent.RollbackTo !== undefined) {
+    if (sent.Keep?.length && sent.Data !== true) throw badRelease('Keep', '(--keep) needs Data (--data)')
     const value = {
       number: sent.RollbackTo,
       olderDatabases: sent.OlderDatabases === true,
       data: sent.Data === true,
+      keep: sent.Keep ?? [],
       oldVariables: sent.OldVariables,
     }
     const emptyData = await findEmptyData(deps, stack, undefined, ctx.signal)

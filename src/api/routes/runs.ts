@@ -1,26 +1,37 @@
 /** The routes of `essaim stack run` and `essaim port-forward` (Essaim only). */
+import type { StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { RunStatus } from '../../../proto/gen/runs.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { RunProgress } from '../../shared/api-types/routes/runs.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { hasClass } from '../../shared/base/errors.ts'
+import { hasClass, invalidArgument } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
-import { ownRoute } from '../own-route.ts'
+import { ownRoute, type RouteCall } from '../own-route.ts'
 import type { ApiRoute } from '../route.ts'
+import { deployerOf, parseTime } from './backups.ts'
 
 const RETRY_MS = 1_000
 
-interface RunRouteDeps {
+export interface RunRouteDeps {
   readonly control: ControlClient
   readonly clock: Clock
+  /** Chooses the restore points or backups for a run with `At`. A deployer must get only those of its stacks. */
+  readonly chooseServiceData: (
+    wanted: { readonly stack: string; readonly service: string; readonly atMs: number },
+    call: { readonly deployer: StoredUser | undefined; readonly signal: AbortSignal },
+  ) => Promise<StartRestoreRequest>
 }
 
 export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
   const { control } = deps
   return [
-    ownRoute('POST /stacks/{name}/runs', async ({ params, body, signal }) => {
+    ownRoute('POST /stacks/{name}/runs', async (ctx) => {
+      const { params, body, signal } = ctx
+      const earlier = await chooseEarlierData(deps, ctx)
       const request = {
+        earlier,
         stack: params.name,
         service: body.Service,
         command: body.Cmd ?? [],
@@ -30,13 +41,25 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
         workingDir: body.WorkingDir ?? '',
         tty: body.Tty ?? false,
       }
-      return { ID: (await control.createRun(request, signal)).taskId }
+      const { taskId, runsServer } = await control.createRun(request, signal)
+      return { ID: taskId, DataTime: earlier && new Date(earlier.atMs).toISOString(), RunsServer: runsServer }
     }),
     ownRoute('POST /runs/{id}/wait', ({ params, signal }) => holdRun(deps, params.id, signal)),
     ownRoute('POST /runs/{id}/start', async ({ params, signal }) => {
       await control.startRun({ reference: params.id }, signal)
     }),
   ]
+}
+
+async function chooseEarlierData(
+  { chooseServiceData, clock }: RunRouteDeps,
+  ctx: RouteCall<'POST /stacks/{name}/runs'>,
+) {
+  const { params, body, signal } = ctx
+  if (body.At === undefined) return undefined
+  if (body.At === '') throw invalidArgument('bad-run', 'At (--at) must not be empty')
+  const wanted = { stack: params.name, service: body.Service, atMs: parseTime(body.At, clock.wallMs()) }
+  return await chooseServiceData(wanted, { deployer: deployerOf(ctx), signal })
 }
 
 /** Keeps the run until the client leaves, also after the command's end: the client may still be reading its output. */

@@ -3,7 +3,7 @@
  * the window size and signals.
  */
 import { once } from 'node:events'
-import type { Duplex } from 'node:stream'
+import type { Duplex, Writable } from 'node:stream'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { EngineClient } from '../client.ts'
@@ -91,8 +91,12 @@ function feedInput(
   })
 }
 
-async function copyOutput({ stdout, stderr }: Cli, socket: Duplex, tty: boolean): Promise<void> {
-  const write = async (out: NodeJS.WriteStream, data: Buffer): Promise<void> => {
+export async function copyOutput(
+  { stdout, stderr }: Record<'stdout' | 'stderr', Writable>,
+  socket: Duplex,
+  tty: boolean,
+): Promise<void> {
+  const write = async (out: Writable, data: Buffer): Promise<void> => {
     if (!out.write(data)) await once(out, 'drain')
   }
   try {

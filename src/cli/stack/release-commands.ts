@@ -125,6 +125,7 @@ const rollback: CommandSpec = {
     ...START_OPTIONS,
     CONFIRM,
     { flags: '--data', help: 'Also return the volumes to their restore points; the present data is kept' },
+    { flags: '--keep <volume>', list: true, help: 'With --data: Leave this volume as it is' },
     { flags: '-y, --yes', help: 'With --data: Do not ask before data is replaced' },
     { flags: '--dry-run', help: 'Only show what would change' },
     { flags: '--old-variables', help: 'Also give the variables the values that they had in that release' },
@@ -136,6 +137,7 @@ const rollback: CommandSpec = {
       OlderDatabases: options['olderDatabases'] === true,
       ...(options['oldVariables'] === true && { OldVariables: true }),
       ...(options['data'] === true && { Data: true }),
+      ...(options['keep'] !== undefined && { Keep: options['keep'] as string[] }),
     }
     if (options['dryRun'] !== true) return release(cli, { stack, request }, options)
     await showPlan(cli, stack, request)
@@ -267,10 +269,11 @@ export async function release(
 
 /** Asks only at a terminal, because the replaced data is kept. @throws failed-precondition `unconfirmed`, `feature-level` */
 async function confirmOlderData(cli: Cli, plan: ReleasePlan, options: OptionValues): Promise<ReleaseOptions> {
-  // An earlier version ignores the field, and would take only the code back.
-  if (!restoresData(plan))
+  // An earlier version ignores the fields `Data` and `Keep`.
+  const kept = (options['keep'] as string[] | undefined) ?? []
+  if (!restoresData(plan) || plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
     throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
-  const question = `${formatChanges(plan.Changes)}The stack will no longer have what was written since then. Continue?`
+  const question = `${formatChanges(plan.Changes)}The stack will no longer have what was written since then (--keep VOLUME leaves one as it is). Continue?`
   if (cli.stdin.isTTY && options['yes'] !== true && !(await confirmed(cli, question)))
     throw failedPrecondition('unconfirmed', 'Nothing was changed')
   return { PlanDigest: plan.Digest }

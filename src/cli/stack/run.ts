@@ -1,15 +1,17 @@
 /** The command `essaim stack run`, which is `docker compose run --rm` on a cluster. */
-import type { Duplex } from 'node:stream'
+import { PassThrough, type Duplex } from 'node:stream'
 import type { RunProgress, StackRunRequest } from '../../shared/api-types/routes/runs.ts'
 import { EssaimError, failedPrecondition, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
 import { splitWords } from '../../shared/syntax/words.ts'
-import type { Cli, CommandSpec } from '../command.ts'
+import type { Cli, CommandSpec, ExitStatus } from '../command.ts'
 import { parseDetachKeys } from '../container/detach-keys.ts'
+import { execCommand } from '../container/exec.ts'
 import { startStatusOf } from '../container/run.ts'
-import { copyStreams, followWindowSize } from '../container/terminal.ts'
+import { copyOutput, copyStreams, followWindowSize } from '../container/terminal.ts'
 import { Flags } from '../parse/given-flags.ts'
+import { formatAge, inSeconds } from '../volume-restore.ts'
 import { checkName } from './options.ts'
 
 /** Docker's default begins with Ctrl-P, which shells need for their history. These keys end the command. */
@@ -18,6 +20,8 @@ const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
 const END_LIMIT_MS = 30_000
 /** What a shell reports after SIGPIPE. */
 const BROKEN_PIPE_STATUS = 141
+/** So much of a server's last output is shown if it does not start. */
+const SERVER_OUTPUT_LENGTH = 1_000
 
 export const stackRunCommand: CommandSpec = {
   name: 'run',
@@ -26,6 +30,7 @@ export const stackRunCommand: CommandSpec = {
   help: 'Run a one-off command with the settings of a service (Essaim only)',
   passThrough: true,
   options: [
+    { flags: '--at <time>', help: 'Use a copy of the data as of this time (10m for "ago"), and no network' },
     { flags: '--entrypoint <string>', help: 'Override the entrypoint' },
     { flags: '-e, --env <list>', list: true, help: 'Set environment variables' },
     { flags: '-i, --interactive', hidden: true, help: 'Has no effect: the input is always passed on' },
@@ -40,12 +45,17 @@ export const stackRunCommand: CommandSpec = {
     const Tty = options['tty'] !== false && [cli.stdin, cli.stdout].every(({ isTTY }) => isTTY)
     const Cmd = words[0] === '--' ? words.slice(1) : words
     const body = { ...toOverrides(new Flags(options), cli.env), Service, Cmd, Tty }
-    const { ID } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
+    const { ID, DataTime, RunsServer } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
+    if (DataTime)
+      cli.stderr.write(`Using a copy of the data as of ${inSeconds(DataTime)}, ${formatAge(DataTime, cli.now())}.\n`)
     // Other commands end with status 0 when their reader leaves. This one is cut off in the middle of its work.
     cli.stdout.prependListener('error', (error) => {
       if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
     })
-    return await new RunSession(cli, ID, Tty).follow()
+    if (RunsServer !== true) return await new RunSession(cli, ID, Tty).follow()
+    return await whileServerRuns(cli, ID, async () =>
+      execCommand.run(cli, [ID, ...Cmd], { ...options, tty: Tty, interactive: true }),
+    )
   },
 }
 
@@ -54,6 +64,7 @@ function toOverrides(flags: Flags, env: NodeJS.ProcessEnv): Omit<StackRunRequest
   return {
     Entrypoint: entrypoint === '' ? [''] : splitWords(entrypoint ?? '', '--entrypoint'),
     Env: (flags.list('env') ?? []).flatMap((entry) => envEntry(entry, env)),
+    At: flags.text('at'),
     User: flags.text('user') ?? '',
     WorkingDir: flags.text('workdir') ?? '',
   }
@@ -63,6 +74,44 @@ const toRunError = (reason: string): Error =>
   failedPrecondition('run', `the command did not finish: ${toPlainText(reason)}`, {
     facts: { exitStatus: startStatusOf(reason) },
   })
+
+/** Starts the database of a run, and calls `work` when it accepts clients. The cluster removes the run when this ends. */
+async function whileServerRuns(cli: Cli, id: string, work: () => Promise<ExitStatus>): Promise<ExitStatus> {
+  const client = cli.client()
+  const left = new AbortController()
+  const request = { params: { id }, signal: AbortSignal.any([cli.signal, left.signal]) }
+  let readOutput: (() => string) | undefined
+  try {
+    for await (const progress of client.lines('POST /runs/{id}/wait', request)) {
+      if (progress.error !== undefined) throw toRunError(progress.error)
+      if (progress.State === 'running') return await work()
+      if (progress.State === 'ended') {
+        cli.stderr.write(readOutput?.() ?? '')
+        throw toRunError(progress.Message || 'the database has exited')
+      }
+      if (progress.State !== 'ready' || readOutput !== undefined) continue
+      readOutput = await recordOutput(cli, id, request.signal)
+      await client.call('POST /runs/{id}/start', request)
+    }
+    throw toRunError('the connection to the cluster has ended')
+  } finally {
+    left.abort()
+  }
+}
+
+/** Returns a function that gives the end of a container's output so far. */
+async function recordOutput(cli: Cli, id: string, signal: AbortSignal): Promise<() => string> {
+  const query = { stream: true, stdout: true, stderr: true }
+  const { socket } = await cli.client().hijack(`/containers/${id}/attach`, { query })
+  signal.addEventListener('abort', () => socket.destroy(), { once: true })
+  let output = ''
+  const append = (text: string): void => {
+    output = (output + text).slice(-SERVER_OUTPUT_LENGTH)
+  }
+  const sink = new PassThrough({ encoding: 'utf8' }).on('data', append)
+  copyOutput({ stdout: sink, stderr: sink }, socket, false).catch((error: unknown) => append(`${messageOf(error)}\n`))
+  return () => output
+}
 
 /** Connects the terminal to a run. The cluster removes the run when this ends. */
 class RunSession {

@@ -52,7 +52,7 @@ import type { HttpPeers, Peers } from '../../shared/peer/index.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../shared/api-types/containers.ts'
 import type { ImageConfig } from '../../shared/api-types/images.ts'
-import { forwardRoute, runRoutes } from '../../api/routes/runs.ts'
+import { forwardRoute, runRoutes, type RunRouteDeps } from '../../api/routes/runs.ts'
 import { measureDiskUsage } from '../disk/usage.ts'
 import {
   encryptionWarnings,
@@ -95,6 +95,7 @@ export interface RouteParts {
   readonly swarm: SwarmNode
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
+  readonly control: ControlClient
   readonly peers: Peers & HttpPeers
   readonly clusterLogs: () => Promise<ClusterLogs>
   /** Returns the warnings of the node's features. */
@@ -171,6 +172,16 @@ export function createAdminDeps(
   }
 }
 
+/** @param control has the permissions of the caller */
+export function createRunDeps(parts: RouteParts, control: ControlClient): RunRouteDeps {
+  return {
+    control,
+    clock: parts.clock,
+    chooseServiceData: async (wanted, call) =>
+      (await import('../../data/history/index.ts')).chooseServiceData(parts, wanted, call),
+  }
+}
+
 /** Returns the routes whose answers depend on this node's manager. */
 function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
   const { engine, plane, swarm, bus, clock, clusterLogs } = parts
@@ -198,7 +209,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...stackVariableRoutes({ control }),
     ...containmentRoutes({ control }),
     ...stackGitRoutes({ control }),
-    ...runRoutes({ control, clock }),
+    ...runRoutes(createRunDeps(parts, control)),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),

@@ -24,7 +24,7 @@ import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-v
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
-import { systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
+import { createRunDeps, systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
 import { runRoutes } from '../../api/routes/runs.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
@@ -86,7 +86,7 @@ export class ScopedRoutes {
       ...stackVariableRoutes({ control }),
       ...containmentRoutes({ control }),
       ...stackGitRoutes({ control }),
-      ...runRoutes({ control, clock }),
+      ...runRoutes(createRunDeps(this.#needs.parts, control)),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),
       ...swarmVolumeRoutes({ control, clock }),

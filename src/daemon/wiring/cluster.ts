@@ -9,6 +9,7 @@ import { nodeHttpRoutes } from '../../api/routes/http.ts'
 import { servedToManagers } from '../../api/routes/remote-containers.ts'
 import { createApiServer } from '../../api/server.ts'
 import { withDataGuard, type GuardComponents } from '../../data/databases/index.ts'
+import { withEarlierData } from '../../data/history/earlier-runs.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { mountMemory } from '../../engine/files/volumes.ts'
@@ -201,7 +202,10 @@ export function createAgent(
       clock,
       random: systemRandom,
       logger,
-      executor: (context) => withDataGuard(createExecutor(context), { clock, logger, engine, report }),
+      executor: (context) => {
+        const guarded = withDataGuard(createExecutor(context), { clock, logger, engine, report })
+        return withEarlierData(guarded, { clock, engine, volumes: needs.volumes })
+      },
       onLeave: () => engine.leaveClusterNetworks(),
     },
     { dataRoot },

@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { VolumesService, type UpgradePlan } from '../../../proto/gen/volumes.ts'
 import { Workspace } from '../../data/backup/workspace.ts'
+import { checkRestoredFiles } from '../../data/databases/restored-files.ts'
 import type { UpgradeComponents } from '../../data/databases/upgrade.ts'
 import type { VolumeOperator } from '../../worker/volumes/contract.ts'
 import type { Basics, NodePart } from '../node-part.ts'
@@ -28,6 +29,9 @@ export function createDatabaseUpgrades({ clock, configuration }: Basics, { node,
   }
   return {
     start: () => workspace.clean(),
-    volumeExtension: { operator: ({ operation }) => (operation?.kind?.$case === 'upgrade' ? operator : undefined) },
+    volumeExtension: {
+      operator: ({ operation }) => (operation?.kind?.$case === 'upgrade' ? operator : undefined),
+      beforeStop: (job) => checkRestoredFiles(components, job),
+    },
   }
 }

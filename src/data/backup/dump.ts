@@ -199,7 +199,11 @@ function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReade
 }
 
 /** @throws failed-precondition `restore-failed` if the container ends, or is unhealthy */
-export async function untilHealthy({ clock, engine }: DumpComponents, id: string, signal: AbortSignal): Promise<void> {
+export async function untilHealthy(
+  { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
+  id: string,
+  signal: AbortSignal,
+): Promise<void> {
   for (;;) {
     const { Running, Health, ExitCode } = (await engine.inspectBriefly(id)).State
     const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `ended with code ${ExitCode}`

@@ -199,8 +199,8 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
 }
 
 /** Waits until the service has been healthy for some time. A database must also accept clients. */
-async function untilSteady(
-  components: BackupNodeComponents,
+export async function untilSteady(
+  components: Pick<BackupNodeComponents, 'clock' | 'engine'>,
   id: string,
   database: Database | undefined,
   signal: AbortSignal,

@@ -93,6 +93,51 @@ export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wi
   return newest
 }
 
+/**
+ * Chooses an entry for each volume. The volumes of a task get the newest moment that all of them have.
+ *
+ * @param ids none, one for each volume, or one for all
+ * @throws as `chooseItem`
+ */
+export function chooseTogether(
+  catalog: Catalog,
+  references: readonly string[],
+  { ids, atMs }: { readonly ids: readonly string[]; readonly atMs: number },
+): readonly HistoryItem[] {
+  if (ids.length > 0) {
+    const findId = (reference: string): string => findSibling(catalog, reference, ids[0] ?? '')
+    return references.map((reference, at) => chooseItem(catalog, reference, { id: ids[at] ?? findId(reference), atMs }))
+  }
+  const choices = references.map((reference) => ({ reference, item: chooseItem(catalog, reference, { id: '', atMs }) }))
+  // Each change takes an older entry, so this ends.
+  for (let hasChanged = true; hasChanged;) {
+    hasChanged = false
+    for (const choice of choices) {
+      const older = choices.find(({ item }) => sharesTask(item, choice.item) && timeOf(item) < timeOf(choice.item))
+      if (older === undefined) continue
+      choice.item = chooseItem(catalog, choice.reference, { id: '', atMs: timeOf(older.item) || -1 })
+      hasChanged = true
+    }
+  }
+  return choices.map(({ item }) => item)
+}
+
+const timeOf = ({ entry }: HistoryItem): number => Date.parse(entry.Time)
+
+function sharesTask(left: HistoryItem, right: HistoryItem): boolean {
+  if ([left, right].some(({ entry }) => entry.Kind === 'removed') || areReplicas(left.volume, right.volume))
+    return false
+  return left.volume.claims.some(({ serviceName }) =>
+    right.volume.claims.some((claim) => claim.serviceName === serviceName),
+  )
+}
+
+/** Returns the id of the volume's entry that was made with the entry `id`. Unlike points, such backups differ in their ids. */
+function findSibling(catalog: Catalog, reference: string, id: string): string {
+  const time = catalog.items.find(({ entry, backup }) => backup && entry.ID === id)?.entry.Time
+  return narrow(catalog, reference).items.find(({ entry, backup }) => backup && entry.Time === time)?.entry.ID ?? id
+}
+
 function findById({ items, silent }: Catalog, reference: string, id: string): HistoryItem {
   const [item, ...others] = items.filter(({ entry }) => entry.ID === id)
   if (item === undefined && silent[0] !== undefined) throw incomplete(reference, silent[0])

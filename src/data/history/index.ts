@@ -13,12 +13,12 @@ import type {
 } from '../../shared/api-types/volume-history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
-import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { EARLIER_DATA_LEVEL, requireLevel, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { restoreVolumes } from '../backup/restores.ts'
-import { chooseItem, isMeant, narrow, type Catalog } from './choice.ts'
+import { chooseTogether, isMeant, narrow, type Catalog } from './choice.ts'
 import { decodePoint, toBackupItems, type HistoryItem } from './entries.ts'
 
 export interface HistoryComponents {
@@ -70,25 +70,60 @@ export async function restoreFromHistory(
       Stack: '',
       Source: entry,
     }))
-  const atMs = Math.max(...items.map(({ entry }) => Date.parse(entry.Time)))
-  const backups = items.flatMap(({ backup }) => backup ?? [])
-  const start = StartRestoreRequest.fromPartial({
-    points: items.flatMap(({ point }) => point ?? []),
-    repositories: backups.map(({ repository }) => repository),
-    snapshotIds: Object.fromEntries(backups.map(({ repository, snapshotId }) => [repository, snapshotId])),
-    deployerId: call.deployer?.id,
-    atMs,
-    asName,
-    node,
-    stack,
-    dryRun,
-  })
+  const keep = request.Keep ?? []
+  const start = { ...toRestoreRequest(items, call), asName, node, stack, dryRun, keep, checksCompanions: true }
   const restored = await restoreVolumes(components, start, call.signal)
   const orderOfReply = [...items.filter(({ point }) => point), ...items.filter(({ backup }) => backup)]
   return items.flatMap((item) => {
     const volume = restored[orderOfReply.indexOf(item)]
     return volume ? { ...volume, Source: item.entry } : []
   })
+}
+
+function toRestoreRequest(items: readonly HistoryItem[], { deployer }: HistoryCall): StartRestoreRequest {
+  const backups = items.flatMap(({ backup }) => backup ?? [])
+  return StartRestoreRequest.fromPartial({
+    points: items.flatMap(({ point }) => point ?? []),
+    repositories: backups.map(({ repository }) => repository),
+    snapshotIds: Object.fromEntries(backups.map(({ repository, snapshotId }) => [repository, snapshotId])),
+    deployerId: deployer?.id,
+    atMs: Math.max(0, ...items.map(({ entry }) => Date.parse(entry.Time))),
+  })
+}
+
+/**
+ * Chooses the data for `essaim stack run --at`: that of the service's first slot. The leader checks that it is complete.
+ *
+ * @throws as `chooseItem`; failed-precondition `feature-level`
+ */
+export async function chooseServiceData(
+  components: HistoryComponents,
+  { stack, service, atMs }: { readonly stack: string; readonly service: string; readonly atMs: number },
+  call: HistoryCall,
+): Promise<StartRestoreRequest> {
+  const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
+  requireLevel(featureLevel, EARLIER_DATA_LEVEL, '"stack run --at" works')
+  const { volumes } = await readCatalog(components, [], { ...call, onlyBackups: true })
+  const names = service.startsWith(`${stack}_`) ? [`${stack}_${service}`, service] : [`${stack}_${service}`]
+  const claimed = volumes
+    .filter(({ needed }) => needed)
+    .flatMap(({ id, nodeId, claims }) =>
+      claims
+        .filter(({ serviceName }) => names.includes(serviceName))
+        .map(({ slots }) => ({ id, nodeId, slot: Math.min(...slots) })),
+    )
+  const [first] = claimed.toSorted((a, b) => a.slot - b.slot)
+  const ids = claimed.filter(({ slot, nodeId }) => slot === first?.slot && nodeId === first.nodeId).map(({ id }) => id)
+  const catalog = await readCatalog(components, ids, call)
+  // A volume that the service only reads may have no history.
+  const withHistory = ids.filter((id) => {
+    const { items, silent } = narrow(catalog, id)
+    return items.length + silent.length > 0
+  })
+  const references = volumes
+    .filter(({ id }) => withHistory.includes(id))
+    .map(({ name, hostname }) => `${name}@${hostname}`)
+  return toRestoreRequest(chooseTogether(catalog, references, { ids: [], atMs }), call)
 }
 
 async function chooseItems(
@@ -101,9 +136,7 @@ async function chooseItems(
   if (Points.length > 1 && Points.length !== Volumes.length)
     throw invalidArgument('bad-restore', 'name one point for each volume, or one for all')
   const catalog = await readCatalog(components, Volumes, { ...call, onlyBackups: OnlyBackups })
-  const items = Volumes.map((reference, at) =>
-    chooseItem(catalog, reference, { id: Points[at] ?? Points[0] ?? '', atMs }),
-  )
+  const items = chooseTogether(catalog, Volumes, { ids: Points, atMs })
   if (new Set(items.map(({ volume }) => volume.id)).size < items.length)
     throw invalidArgument('bad-restore', 'a volume is named twice')
   return items

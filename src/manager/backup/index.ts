@@ -23,7 +23,7 @@ import { countRestores } from './state/index.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { parseSchedule } from './coverage.ts'
 import { computeOverview, isReadOnly, settingsOf } from './overview.ts'
-import { findDumpReader, planRecovery, startRestore } from './restores.ts'
+import { findDumpReader, findRestoredVolume, planRecovery, startRestore } from './restores.ts'
 import { applyResult } from './results.ts'
 import { parseRetention, RETENTION } from './retention.ts'
 import { findTestedServices } from './tests.ts'
@@ -87,7 +87,7 @@ export function backupHandlers({ store, random, findNode }: HandlerComponents) {
 
     getRestore: async ({ volumeId }: RestoreStateRequest): Promise<RestoreState> =>
       store.view((view) => {
-        const volume = view.get('volume', volumeId)
+        const volume = findRestoredVolume(view, volumeId)
         if (volume === undefined) throw notFound('volume-not-found', `volume ${volumeId} not found`)
         return { volume, reader: findDumpReader(view, volume) }
       }),

@@ -3,6 +3,8 @@ import type { DumpReader, RecoveryPlan, StartedRestore, StartRestoreRequest } fr
 import {
   NodeRole,
   NodeState,
+  PointKind,
+  TaskState,
   type DataOrigin,
   type Node,
   type RestorePoint,
@@ -27,14 +29,16 @@ import { GLOBAL_SLOT } from '../volumes/mounts.ts'
 import { groupOf } from '../volumes/moves.ts'
 import { abortOperation, keptSuffix, newVolume, startOperation, type NewOperation } from '../volumes/operations.ts'
 import { meetsPlacement, toCopyOrigin, toRestoredOrigin } from '../volumes/origin.ts'
+import { mayBeUnsaved, UNSAVED } from '../volumes/writers.ts'
 import { findDumper, groupVolumes, nameOf, repositoryOf, usersOf } from './coverage.ts'
+import { requireOneMoment } from './one-moment.ts'
 import { storedRepository } from './overview.ts'
 import { toCopyLabels } from './owner.ts'
 import { BACKUP } from './policy.ts'
 import { toReader } from './reader.ts'
 
 /** A backup or a restore point. */
-interface DataSource {
+export interface DataSource {
   readonly kind: NewOperation['kind']
   readonly timeMs: number
   readonly isDump: boolean
@@ -64,8 +68,8 @@ const hostnameOf = (node: Node): string => node.description?.hostname ?? node.id
  *
  * @param node the node that the user has named
  * @throws permission-denied `user-removed`; not-found `no-restore-point`, `no-backup`; invalid-argument
- *   `bad-restore`, `bad-volume-name`; failed-precondition `no-restore-command`, `restore-node`, `failover-first`;
- *   already-exists `volume-exists`
+ *   `bad-restore`, `bad-volume-name`; failed-precondition `no-restore-command`, `restore-node`, `failover-first`,
+ *   `restore-split`; already-exists `volume-exists`
  */
 export function startRestore(
   view: WriteView,
@@ -96,10 +100,18 @@ export function startRestore(
       keptAs: fenced ? '' : name + suffix,
       stack: ownerOf(choice.labels),
       release: origin?.release ?? 0,
-      warning: request.asName === '' ? describeOtherVersion(choice) || describeOlderSchema(view, choice, nowMs) : '',
+      warning: request.asName === '' ? describeRisk(view, choice, nowMs) : '',
     }
   })
   return { operationId, hostname: volumes[0]?.hostname ?? '', volumes }
+}
+
+function describeRisk(view: ReadView, choice: Choice, nowMs: number): string {
+  const { kind, replaced, isDump } = choice
+  const pointKind = kind.$case === 'point' ? kind.value.kind : undefined
+  const hadStopped = pointKind === PointKind.REMOVED || pointKind === PointKind.REPLACED
+  if (replaced && !hadStopped && !isDump && mayBeUnsaved(view, replaced)) return UNSAVED
+  return describeOtherVersion(choice) || describeOlderSchema(view, choice, nowMs)
 }
 
 /** Only a point knows the version of its files. */
@@ -125,18 +137,25 @@ function toNewVolume(id: string, choice: PlacedChoice, { asName }: StartRestoreR
   return asName === '' ? { ...volume, claims: original.claims, origin } : { ...volume, origin: toCopyOrigin(origin) }
 }
 
-function planRestore(view: ReadView, request: StartRestoreRequest, named: Node | undefined): readonly PlacedChoice[] {
+/** Returns the points of a request, and then its backups. @throws as `startRestore` */
+export function listSources(view: ReadView, request: StartRestoreRequest, named?: Node): readonly DataSource[] {
   const repositories = [...new Set(request.repositories)]
   const deployer = findRestorer(view, request)
   const stored = [...request.points, ...repositories.map((id) => storedRepository(view, id))]
   if (deployer) for (const { volume } of stored) judgeRestoredVolume(deployer, volume)
-  const sources = [
+  return [
     ...request.points.map((point) => toPointSource(view, point, named)),
     ...repositories.map((repository) => findBackup(view, repository, request)),
   ]
+}
+
+function planRestore(view: ReadView, request: StartRestoreRequest, named: Node | undefined): readonly PlacedChoice[] {
+  const deployer = findRestorer(view, request)
+  const sources = listSources(view, request, named)
   const choices = sources.map((source) => choose(view, source, request, source.node ?? named))
   if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
+  if (request.checksCompanions) requireOneMoment(view, choices, request.keep)
   const backups = choices.filter(({ node }) => node === undefined)
   const placed = choices.map((choice) => ({ ...choice, node: choice.node ?? named ?? chooseNode(view, backups) }))
   for (const choice of placed) {
@@ -324,6 +343,14 @@ function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
     'restore-node',
     `every ready node has another volume named ${names}, or does not meet its constraints; add a node, or name one with --node`,
   )
+}
+
+/** Returns a volume, or the copy that a task of `stack run --at` is filling. The id of that is `TASK:TARGET`. */
+export function findRestoredVolume(view: ReadView, id: string): Volume | undefined {
+  const task = view.get('task', id.replace(/:.*/s, ''))
+  // The scheduler checks first that the node may have the task.
+  const copies = task?.status && task.status.state >= TaskState.ASSIGNED ? task.oneOff?.earlier?.volumes : undefined
+  return view.get('volume', id) ?? Object.values(copies ?? {}).find((copy) => copy.id === id)
 }
 
 /** Returns what a node needs to run the service's restore command on the dump that it restores into the volume. */

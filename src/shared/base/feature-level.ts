@@ -69,6 +69,9 @@ export const BUILD_CONTEXTS_LEVEL = 8
 /** Needed for contained stacks, and for what nodes report for them. An earlier build drops all of that. */
 export const CONTAINMENT_LEVEL = 8
 
+/** Needed for `stack run --at`. An earlier build would run the command on the live data. */
+export const EARLIER_DATA_LEVEL = 9
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

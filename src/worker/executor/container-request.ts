@@ -72,6 +72,8 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
   const settings = containerSettings(task.spec ?? TaskSpec.create(), createExpand(context))
   const logDriver = task.logDriver ?? task.spec?.logDriver
   const ports = hostPorts(task)
+  // A server on earlier data must reach neither the live services nor its WAL archive.
+  const isOffline = task.oneOff?.earlier !== undefined
   const isOfDeployer = CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})
   return {
     ...settings,
@@ -85,11 +87,11 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
       // A deployer may only offer its task to the OOM killer. Beside other scores, a small number would protect it.
       ...(isOfDeployer && settings.HostConfig?.OomScoreAdj ? { OomScoreAdj: 1_000 } : {}),
       ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
-      NetworkMode: networkMode(task, networks),
+      NetworkMode: isOffline ? 'none' : networkMode(task, networks),
       PortBindings: portBindings(ports),
       RestartPolicy: { Name: 'no', MaximumRetryCount: 0 },
     },
-    NetworkingConfig: { EndpointsConfig: endpoints(task, networks) },
+    NetworkingConfig: { EndpointsConfig: isOffline ? {} : endpoints(task, networks) },
   }
 }
 

@@ -28,6 +28,8 @@ export interface VolumeOperator {
 export interface VolumeExtension {
   /** Returns the operator for the volume's operation; undefined if it belongs to another extension. */
   operator?(volume: Volume): VolumeOperator | undefined
+  /** Called when any operator has prepared a staged volume, before the tasks stop. A rejection ends the operation. */
+  beforeStop?(job: VolumeJob): Promise<void>
   /** Called before a task starts whose volumes are usable. It may wait. A rejection fails the task. */
   beforeStart?(task: Task, volumes: readonly Volume[], signal: AbortSignal): Promise<void>
 }

@@ -130,6 +130,7 @@ export class VolumeJobs {
     const request = { volume, operation, staged, signal, progress: (bytes: number) => this.#progress(job, bytes) }
     const isLast = operation.phase === OperationPhase.FINISHING
     await (isLast ? operator.finish(request) : operator.prepare(request))
+    if (!isLast) for (const extension of extensions()) await extension.beforeStop?.(request)
     signal.throwIfAborted()
     await disk.flush(staged.dataId, { seal: isLast })
     return staged.dataId

@@ -10,7 +10,9 @@ import { isInProgress, type Release, type ReleaseStep } from '../../../../src/sh
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useMay } from '../../data/user.ts'
+import { useLive } from '../../data/live.ts'
 import * as ui from '../../ui/index.ts'
+import { VolumeChoices } from '../volumes/choices.tsx'
 import { Changes } from './changes.tsx'
 import { Comparison } from './comparison.tsx'
 import { useBuildLog, useReleases } from './data.ts'
@@ -230,13 +232,18 @@ function Dialogs({ stack, running }: { readonly stack: string; readonly running:
 function RollbackDialog({ stack, target }: { readonly stack: string; readonly target: string }) {
   const [withData, setWithData] = useState(false)
   const [withVariables, setWithVariables] = useState(false)
-  const flags = [...(withData ? ['--data'] : []), ...(withVariables ? ['--old-variables'] : [])]
+  const [kept, setKept] = useState<readonly string[]>([])
+  const volumes = useLive(withData ? 'GET /swarm/volumes' : undefined).data ?? []
+  const own = volumes.filter(({ InUse, Users }) => InUse && Users.some((slot) => slot.startsWith(`${stack}_`)))
+  const dataFlags = ['--data', ...kept.flatMap((name) => ['--keep', name])]
+  const flags = [...(withData ? dataFlags : []), ...(withVariables ? ['--old-variables'] : [])]
   const choice = (
     <>
       <label class="row deploy-prune">
         <input type="checkbox" checked={withData} onChange={() => setWithData(!withData)} />
         Take the data back too
       </label>
+      {withData && <VolumeChoices names={[...new Set(own.map(({ Name }) => Name))]} kept={kept} onChange={setKept} />}
       <label class="row deploy-prune">
         <input type="checkbox" checked={withVariables} onChange={() => setWithVariables(!withVariables)} />
         Give the variables their old values
@@ -251,7 +258,12 @@ function RollbackDialog({ stack, target }: { readonly stack: string; readonly ta
       confirm="Roll back"
       command={['essaim', 'stack', 'rollback', ...flags, stack, ...(target ? [target] : [])]}
       propose={async () => ({
-        request: { RollbackTo: Number(target), Data: withData, OldVariables: withVariables },
+        request: {
+          RollbackTo: Number(target),
+          Data: withData,
+          Keep: withData ? kept : [],
+          OldVariables: withVariables,
+        },
         warnings: [],
       })}
     />

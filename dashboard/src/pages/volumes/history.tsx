@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { Release } from '../../../../src/shared/api-types/releases.ts'
 import { describeEntry, type VolumeHistoryEntry } from '../../../../src/shared/api-types/volume-history.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/routes/volumes.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
@@ -23,6 +24,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
+import { VolumeChoices } from './choices.tsx'
 
 /** Each request asks all nodes. */
 const EVERY_MS = 5_000
@@ -135,7 +137,16 @@ interface DialogProps {
   readonly chosen: VolumeHistoryEntry
 }
 
-function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time } }: DialogProps) {
+/** Returns the names of the other volumes of the same tasks, and of their tasks in turn. */
+function listCompanions(volumes: readonly SwarmVolume[], own: SwarmVolume | undefined): readonly string[] {
+  const neighbours = volumes.filter(({ NodeID, InUse }) => NodeID === own?.NodeID && InUse)
+  const group = new Set(own ? [own] : [])
+  for (const { Users } of group)
+    for (const other of neighbours) if (other.Users.some((slot) => Users.includes(slot))) group.add(other)
+  return [...group].slice(1).map(({ Name }) => Name)
+}
+
+function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time, Kind } }: DialogProps) {
   const volumes = useLive('GET /swarm/volumes').data
   const own = volumes?.find((each) => each.ID === volumeId)
   // A removed volume is restored into the one that has taken its place.
@@ -144,9 +155,13 @@ function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time } }: 
   const [, setTarget] = useParam('target')
   const [typed, setName] = useState('')
   const As = typed.trim()
+  const [unchecked, setUnchecked] = useState<readonly string[]>([])
+  const companions = As || Kind === 'removed' ? [] : listCompanions(volumes ?? [], replaced)
+  const Keep = companions.filter((name) => unchecked.includes(name))
+  const others = companions.filter((name) => !Keep.includes(name)).map((name) => `${name}@${replaced?.Node ?? Node}`)
   const run = async (): Promise<string> => {
     const [restored] = await api.call('POST /volume-history/restore', {
-      body: { Volumes: [volumeId], Points: [ID], As },
+      body: { Volumes: [volumeId, ...others], Points: [ID], As, Keep },
     })
     // The restored volume has another id than the removed one.
     if (own === undefined) navigate(href('volumes'))
@@ -163,6 +178,8 @@ function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time } }: 
     ID,
     ...(As ? ['--as', As] : []),
     `${Name}@${own?.Node ?? Node}`,
+    ...others,
+    ...Keep.flatMap((name) => ['--keep', name]),
   ]
   const losses = [
     own === undefined && `There is a volume ${Name} again, and this may replace its data.`,
@@ -189,6 +206,7 @@ function RestoreDialog({ volumeId, entries, chosen: { ID, Name, Node, Time } }: 
           ))}
         </select>
       </Field>
+      <VolumeChoices names={companions} kept={unchecked} onChange={setUnchecked} />
       <Field
         label="Into a new volume (optional)"
         hint={own ? `With a name here, ${Name} stays as it is.` : `Without a name, it is called ${Name} again.`}

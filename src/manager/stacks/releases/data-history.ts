@@ -132,3 +132,17 @@ export function hasAllPoints(view: ReadView, release: Release): boolean {
 
 export const adviseDataRollback = ({ stack, number }: Release): string =>
   `"essaim stack rollback --data ${stack} ${number}" takes the data back too, without what was written since`
+
+/** Names the command that brings back what a rollback with data has replaced. */
+export function adviseUndo(view: ReadView, rollback: Release): string {
+  const { stack, number, points } = rollback
+  const before = findStateBefore(view, rollback)
+  const next = before && listLaterReleases(view, before).find((release) => hasChangedData(view, release))
+  if (before !== undefined && (next?.number ?? number) === number)
+    return `to undo it, run "essaim stack rollback --data ${stack} ${before.number}"`
+  // A failed release has left code that no rollback can return to.
+  const kept = points.filter(({ point }) => point !== undefined)
+  if (kept[0] === undefined) return 'the data that it has replaced was out of reach'
+  const names = kept.map(({ volumeName }) => volumeName).join(' ')
+  return `to get the replaced data back, run "essaim volume restore --point ${kept[0].id} ${names}"`
+}

@@ -5,6 +5,7 @@ import { EssaimError } from '../../../shared/base/errors.ts'
 import type { WriteView } from '../../store/index.ts'
 import { commitOperation, enterPhase, volumesOfOperation } from '../../volumes/operations.ts'
 import { decidePhase } from '../../volumes/phases.ts'
+import { adviseUndo } from './data-history.ts'
 import { CRASHES_AT_FIRST_START } from './judge.ts'
 import { findFailure, findLiveTask, isSettled, observe } from './observe.ts'
 import { restorePoints } from './plan-data-rollback.ts'
@@ -102,6 +103,7 @@ export function advanceExchange(run: Run, step: ReleaseStep): StepResult {
   run.change({ points })
   for (const { volumeName, point } of points)
     if (point) run.note(`the replaced data of ${volumeName} is in the volume ${point.keptAs}`)
+  run.note(`the data was rolled back; ${adviseUndo(run.view, run.release)}`)
   run.end(step)
   return WROTE
 }

@@ -7,9 +7,8 @@ import {
   ReleaseState,
   StepKind,
 } from '../../../../proto/gen/objects.ts'
-import type { Release, ReleasePoint, ReleaseStep, RestorePoint, Volume } from '../../../../proto/gen/objects.ts'
+import type { Release, ReleaseStep, RestorePoint, Volume } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
-import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { requireLevel, RESTORE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { formatRfc3339 } from '../../../shared/base/units.ts'
@@ -17,29 +16,43 @@ import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { startRestore } from '../../backup/restores.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listMigrationRuns } from '../../volumes/index.ts'
+import { mayBeUnsaved, UNSAVED } from '../../volumes/writers.ts'
+import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
 import { describeLeftRun, findCodeAfter, findLastDeployment, findStateBefore, findStateFor } from './data-history.ts'
-import { listChangedData, listLaterReleases } from './data-history.ts'
-import { isOtherServer } from './databases.ts'
+import { adviseUndo, hasExchangedData, isDeployment, listLaterReleases } from './data-history.ts'
 import type { Draft } from './draft.ts'
 import { findLiveTask } from './observe.ts'
 import { after, sortByNeeds } from './order.ts'
-import { contentOf, findService, isChange, listServices, newStep, releaseId, specLeftBy } from './records.ts'
+import { findService, isChange, listServices, newStep, releaseId } from './records.ts'
 import { runsOnce } from './specs.ts'
 import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } from './stack-data.ts'
 import { listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
 import type { Writer } from './writes.ts'
 
-const OTHER_SOURCES = '"essaim volume history VOLUME" lists what else can be restored'
-
-const refuse = (stack: string, why: string): Error =>
-  failedPrecondition('no-data-rollback', `cannot take the data of ${stack} back: ${why}`)
-
 /** Returns the number of the release that ran before the last deployment. @throws failed-precondition `no-data-rollback` */
 export function findDataTarget({ view, stack }: Writer): number {
   const undone = findLastDeployment(view, stack)
+  if (undone !== undefined && hasExchangedData(undone)) throw refuseRepeat(view, undone)
   const target = undone && (findAfterPlainRollback(view, undone) ?? findStateBefore(view, undone))
   if (target !== undefined) return target.number
   throw refuse(stack, `it has no complete release before its last "essaim stack deploy"; ${OTHER_SOURCES}`)
+}
+
+/** People repeat a command when they are not sure that it has worked. */
+function refuseRepeat(view: ReadView, rollback: Release): Error {
+  const done = `release ${rollback.number} has already done that, so nothing was changed`
+  return refuse(rollback.stack, `${done}; ${adviseUndo(view, rollback)}`)
+}
+
+/** Returns the rollback that has restored all of these points, unless other code has run since. */
+function findSameRollback(view: ReadView, target: Release, points: readonly RestorePoint[]): Release | undefined {
+  const last = listLaterReleases(view, target).findLast(
+    (release) => release.origin === ReleaseOrigin.ROLLBACK || isDeployment(view, release),
+  )
+  if (last?.state !== ReleaseState.COMPLETE) return undefined
+  const isRestored = ({ id, volume }: RestorePoint): boolean =>
+    last.restored.some((point) => point.id === id && point.volume?.id === volume?.id)
+  return points.every(isRestored) ? last : undefined
 }
 
 /** After a plain rollback, the data follows the code. */
@@ -57,13 +70,16 @@ function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 
  * Chooses the points that have the data as it was until the release after `target`, and adds them to the draft. Returns
  * the release whose code ran on that data.
  *
+ * @param keep the volumes and host directories that stay as they are
  * @throws failed-precondition `no-data-rollback`; the errors of a restore
  */
-export function planDataRollback(draft: Draft, target: Release): Release {
+export function planDataRollback(draft: Draft, target: Release, keep: readonly string[]): Release {
   const { view } = draft.writer
   requireLevel(view.cluster()?.featureLevel ?? 0, RESTORE_POINTS_LEVEL, 'data can go back with a release')
   const code = findCodeAfter(view, target) ?? target
-  const points = choosePoints(view, target, code)
+  const points = choosePoints(draft, { target, code, keep })
+  const same = findSameRollback(view, target, points)
+  if (same !== undefined) throw refuseRepeat(view, same)
   draft.restored.push(...points)
   const { volumes } = restorePoints(draft.writer, points, { dryRun: true })
   for (const { name, timeMs } of volumes) {
@@ -72,8 +88,13 @@ export function planDataRollback(draft: Draft, target: Release): Release {
   }
   for (const entry of listCurrentEntries(draft.writer)) {
     const others = listWrittenVolumes(view, entry).filter(({ id }) => volumes.every(({ volumeId }) => volumeId !== id))
-    const names = [...others.map(({ name }) => name), ...listUnmanagedData(entry.spec).map(({ source }) => source)]
-    draft.warnings.push(...names.map((name) => `the data in ${name} stays as it is now`))
+    for (const volume of others) {
+      const reason = mayBeUnsaved(view, volume) ? `, because ${UNSAVED}` : ''
+      draft.warnings.push(`the data in ${volume.name} stays as it is now${reason}`)
+    }
+    draft.warnings.push(
+      ...listUnmanagedData(entry.spec).map(({ source }) => `the data in ${source} stays as it is now`),
+    )
   }
   draft.notes.push(...describeEarlierAttempts(view, target, code))
   return code
@@ -87,51 +108,6 @@ function describeEarlierAttempts(view: ReadView, target: Release, code: Release)
   const command = `essaim stack rollback --data ${code.stack} ${code.number}`
   const advice = `only if that has done damage too: "${command}" goes further back, and also drops all that was written since`
   return [...runs.map(describeLeftRun), advice]
-}
-
-/** Each volume returns to the point of the first release after `target` that has changed it. */
-function choosePoints(view: ReadView, target: Release, code: Release): readonly RestorePoint[] {
-  const { stack, number } = target
-  const lacks = (why: string): Error => refuse(stack, `${why}; ${OTHER_SOURCES}`)
-  const later = listLaterReleases(view, target)
-  if (later.some((release, index) => release.number !== number + index + 1))
-    throw lacks(`the releases after ${number} are no longer kept`)
-  const chosen = new Map<string, RestorePoint>()
-  for (const release of later) {
-    for (const entry of listChangedData(view, release)) {
-      if (chosen.has(entry.volumeId) || !isKnownTo(view, code, entry)) continue
-      if (entry.point === undefined)
-        throw lacks(
-          `release ${release.number} has no restore point of ${entry.volumeName}, because ${entry.failure || 'it has ended too early'}`,
-        )
-      chosen.set(entry.volumeId, entry.point)
-    }
-  }
-  if (chosen.size === 0) throw lacks(`no release after ${number} has made a restore point`)
-  for (const point of chosen.values()) {
-    const gap = later.find((release) => release.number < point.beforeRelease && mayHaveChanged(view, release, point))
-    if (gap !== undefined)
-      throw lacks(`release ${gap.number} may have changed ${point.volume?.name ?? ''} without a restore point`)
-  }
-  return [...chosen.values()]
-}
-
-/** A volume that a later release has added holds nothing that the earlier code reads. */
-function isKnownTo(view: ReadView, target: Release, { volumeId, point }: ReleasePoint): boolean {
-  const volume = view.get('volume', volumeId) ?? point?.volume
-  return (
-    volume !== undefined && contentOf(view, target).services.some(({ spec }) => listMountsOf(spec, volume).length > 0)
-  )
-}
-
-/** This finds `service update --image`, and releases from before the upgrade or with the label `off`. */
-function mayHaveChanged(view: ReadView, release: Release, { volume }: RestorePoint): boolean {
-  const runs = listMigrationRuns(view, release)
-  const writers = contentOf(view, release).services.filter(({ spec }) => volume && writesTo(spec, volume))
-  return writers.some((entry) => {
-    if (!isDatabase(view, entry)) return runs.some(({ name }) => name === entry.name)
-    return runs.length > 0 || isOtherServer(specLeftBy(release, entry), entry.before, true)
-  })
 }
 
 const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] =>

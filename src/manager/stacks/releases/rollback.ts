@@ -40,7 +40,7 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
   const { view, stack } = draft.writer
   const number = request.data && request.number === 0 ? findDataTarget(draft.writer) : request.number
   const chosen = chooseTarget(draft, number)
-  const target = request.data ? planDataRollback(draft, chosen) : chosen
+  const target = request.data ? planDataRollback(draft, chosen, request.keep) : chosen
   if (!request.data) draft.notes.push(...describeSchemaDifferences(view, target))
   const content = contentOf(view, target)
   const earlier = listRestored(draft, target)

@@ -18,12 +18,14 @@ import { notFound } from '../../../shared/base/errors.ts'
 import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
+import { listSources } from '../../backup/restores.ts'
 import { actAs } from '../../control/as-user.ts'
 import { authorOf } from '../../control/authors.ts'
 import { validateServiceSpec } from '../../control/validate/service.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { OneOffTask } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { toEarlierTask } from './earlier-data.ts'
 import { findOneOffTask, removeOneOffTask } from './loop.ts'
 import { prepareModels, type TaskModel } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
@@ -41,7 +43,10 @@ export function runHandlers(parts: RunParts) {
   const { store } = parts
   return {
     createRun: (request: CreateRunRequest, call: CallContext): Promise<RunStatus> =>
-      store.update((view) => ({ taskId: createRun(parts, view, request, call), state: 'waiting', message: '' })),
+      store.update((view) => {
+        const { id, oneOff } = createRun(parts, view, request, call)
+        return { taskId: id, state: 'waiting', message: '', ...(oneOff?.earlier?.database && { runsServer: true }) }
+      }),
 
     async followRun(known: RunStatus, call: CallContext): Promise<RunStatus> {
       await store.update((view) => {
@@ -75,8 +80,8 @@ function findCaller(view: WriteView, call: CallContext): Deployer | undefined {
   return user && { user, facts: view, images: [] }
 }
 
-/** Returns the id of the command's task. */
-function createRun({ store, random }: RunParts, view: WriteView, request: CreateRunRequest, call: CallContext): string {
+/** Returns the command's task. */
+function createRun({ store, random }: RunParts, view: WriteView, request: CreateRunRequest, call: CallContext): Task {
   const { stack } = request
   const deployer = findCaller(view, call)
   // This comes first, because other errors name the stack's services.
@@ -93,10 +98,14 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
     if (deployer) judgeOneOff(deployer, task)
     view.create('task', task)
   }
-  const command = toCommandTask(view, model, request, newIdentity())
+  const sources = request.earlier && listSources(view, { ...request.earlier, deployerId: deployer?.user.id })
+  const command = sources
+    ? toEarlierTask(view, model, { ...request, sources }, newIdentity())
+    : toCommandTask(view, model, request, newIdentity())
   add(model, command)
+  if (sources) return command
   for (const dependency of dependencies) add(dependency, toDependencyTask(view, dependency, newIdentity()))
-  return command.id
+  return command
 }
 
 /** A deployer finds only its own commands. */

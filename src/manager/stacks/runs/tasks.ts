@@ -105,7 +105,7 @@ function protectDatabase(
   container: ContainerSpec,
   request: CreateRunRequest,
 ): ContainerSpec {
-  if (service === undefined) return container
+  if (service === undefined || request.earlier !== undefined) return container
   const guarded = listGuarded(view, service).map(({ source }) => source)
   const hasServer = [...view.tasks({ serviceId: service.id })].some((task) => isWanted(task) || mayRun(task))
   if (guarded.length === 0 || !hasServer) return container

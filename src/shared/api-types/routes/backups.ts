@@ -126,6 +126,8 @@ export const VolumeRestoreRequest = z.object({
   Volumes: z.optional(TEXTS),
   /** The newest backup up to this time is used. */
   At: z.optional(TEXT),
+  /** The other volumes of the same tasks that stay as they are. Each must be either here or in `Volumes`. */
+  Keep: z.optional(TEXTS),
   /** The name of a new volume to restore into. */
   As: z.optional(TEXT),
   /** The node that gets the data. */

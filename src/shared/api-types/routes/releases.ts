@@ -225,6 +225,8 @@ export const RollbackRequest = z.object({
   OlderDatabases: z.optional(FLAG),
   /** Whether the volumes return to their restore points too. `RollbackTo: 0` then means the release before the last deployment. */
   Data: z.optional(FLAG),
+  /** With `Data`: the volumes and host directories that stay as they are. */
+  Keep: z.optional(TEXTS),
   /** Whether the services get the values that the variables had in that release. By default, they get the current ones. */
   OldVariables: z.optional(FLAG),
 })

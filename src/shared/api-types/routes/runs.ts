@@ -1,6 +1,6 @@
 /** One-off commands in the services of a stack, and connections to the ports of tasks. */
 import * as z from 'zod/mini'
-import { between, FLAG, INTEGER, TEXT, TEXTS, type Infer, type RouteTable } from './declaration.ts'
+import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 /** A field that is missing or empty keeps the value of the service. */
 export const StackRunRequest = z.strictObject({
@@ -14,8 +14,19 @@ export const StackRunRequest = z.strictObject({
   User: z.optional(TEXT),
   WorkingDir: z.optional(TEXT),
   Tty: z.optional(FLAG),
+  /** Runs without a network, on a copy of the newest restore point or backup up to this time. */
+  At: z.optional(TEXT),
 })
 export type StackRunRequest = Infer<typeof StackRunRequest>
+
+export const CreatedRun = z.object({
+  ID: TEXT,
+  /** With `At`: the time of the data. */
+  DataTime: z.optional(TIME),
+  /** The container runs the service's database on that data, instead of `Cmd`. At `running`, start the command with an exec. */
+  RunsServer: z.optional(FLAG),
+})
+export type CreatedRun = Infer<typeof CreatedRun>
 
 export const RunProgress = z.object({
   /** At `ready`, call `POST /containers/{id}/attach` with the run's id, and then start it. */
@@ -29,7 +40,7 @@ export type RunProgress = Infer<typeof RunProgress>
 
 export const RUN_ROUTES = {
   /** Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it. */
-  'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: z.object({ ID: TEXT }) },
+  'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: CreatedRun },
   /** Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run. */
   'POST /runs/{id}/wait': { role: 'deployer', long: true, lines: RunProgress },
   /** Starts the command of a run. */

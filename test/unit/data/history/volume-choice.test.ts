@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import fc from 'fast-check'
 import { PointKind, RestorePoint, type Volume } from '../../../../proto/gen/objects.ts'
-import { chooseItem, type Catalog } from '../../../../src/data/history/choice.ts'
+import { chooseItem, chooseTogether, type Catalog } from '../../../../src/data/history/choice.ts'
 import { decodePoint, encodePoint } from '../../../../src/data/history/entries.ts'
 import { listPurged } from '../../../../src/data/history/index.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
@@ -78,4 +79,22 @@ test("a node cannot list a point in another node's name, nor one that would brea
   for (const fields of [{ id: '1; rm -r /' }, { timeMs: 9e15 }, { volume: undefined }])
     assert.equal(decode(fields), undefined)
   assert.equal(decodePoint('/////w==', node('c')), undefined)
+})
+
+test('the volumes of a task get the newest moment that all of them have, or nothing', () => {
+  const log = volume('log@a', { db: [1] }, { id: 'of-log' })
+  const time = fc.integer({ min: 1, max: 12 })
+  const property = fc.property(fc.uniqueArray(time), fc.uniqueArray(time), time, (ofDb, ofLog, atMs) => {
+    const items = [...ofDb.map((each) => item(each)), ...ofLog.map((each) => item(each, PERIODIC, log))]
+    items.sort((a, b) => b.point!.timeMs - a.point!.timeMs)
+    const choose = () => chooseTogether({ volumes: [db, log], items, silent: [] }, ['db', 'log'], { ids: [], atMs })
+    const common = Math.max(0, ...ofDb.filter((each) => each <= atMs && ofLog.includes(each)))
+    if (common === 0) assert.throws(choose, { code: 'no-restore-point' })
+    else
+      assert.deepEqual(
+        choose().map(({ point }) => point?.timeMs),
+        [common, common],
+      )
+  })
+  fc.assert(property)
 })

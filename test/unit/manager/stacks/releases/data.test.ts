@@ -146,6 +146,31 @@ for (const exits of [0, 1])
     assert.match(Notes.join(), /release 2 has not completed.*--data shop 1" goes further back/)
   })
 
+const withData = (value: { readonly number?: number; readonly keep?: readonly string[] }): ReleaseRequest =>
+  ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { data: true, ...value } } })
+
+test('a repeated rollback with data changes nothing, and names the command that undoes the first', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  const undo = /to undo it, run "essaim stack rollback --data shop 2"/
+  assert.match((await scene.deploy(WITH_DATA)).Notes.join(), undo)
+  for (const number of [0, 1]) await assert.rejects(scene.begin(withData({ number })), undo)
+  await scene.deploy(withData({ number: 2 }))
+  assert.deepEqual(listRestoredReleases(scene, 4), [3, 3])
+})
+
+test('a database without a point stops a rollback with data, until the user keeps it by its right name', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2, labelled('off')))
+  await assert.rejects(scene.begin(WITH_DATA), /"--keep shop_db" leaves it as it is/)
+  await assert.rejects(scene.begin(withData({ keep: ['db'] })), /use one of shop_db, shop_files/)
+  await scene.deploy(withData({ keep: ['shop_db'] }))
+  assert.deepEqual(
+    ['shop_db', 'shop_files'].map((name) => volumeOf(scene, name).epoch),
+    [0, 1],
+  )
+})
+
 test('an undone migration is not named after the removal of its database service', async () => {
   const changes = { migrate: { volume: '' } }
   const scene = await startShop(changes)

@@ -1,0 +1,92 @@
+/** Gives the command of `essaim stack run --at` private copies of earlier data, and no way to change the live data. Pure. */
+import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
+import { ContainerSpec, Mount, MountType, Volume, type Task } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
+import { EARLIER_DATA_LEVEL } from '../../../shared/base/feature-level.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
+import type { DataSource } from '../../backup/restores.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { isVolumeOf, trackedMounts, writableMounts } from '../../volumes/mounts.ts'
+import type { TaskModel } from './model.ts'
+import { toCommandTask, type NewOneOff } from './tasks.ts'
+
+/** @throws not-found `no-restore-point`; invalid-argument `bad-run`; failed-precondition `cannot-run` */
+export function toEarlierTask(
+  view: ReadView,
+  model: TaskModel,
+  request: CreateRunRequest & { readonly sources: readonly DataSource[] },
+  identity: NewOneOff,
+): Task {
+  const database = request.entrypoint.length > 0 ? '' : findDatabaseKind(view, model)
+  if (database !== '' && request.command.length === 0)
+    throw invalidArgument(
+      'bad-run',
+      `name a command to run beside the database of ${nameOf(model)}, such as its client`,
+    )
+  const own = database === '' ? request : { ...request, command: [], env: [], user: '', workingDir: '', tty: false }
+  const task = toCommandTask(view, model, own, identity)
+  const copied = matchSources(task, request.sources)
+  const nodeId = chooseNode(view, [...copied.values()])
+  const volumes = [...copied].map(([target, { original, kind }]) => {
+    const operation = { id: task.id, nodeId, kind }
+    return [target, Volume.fromPartial({ ...original, id: `${task.id}:${target}`, operation })] as const
+  })
+  return {
+    ...task,
+    nodeId,
+    spec: task.spec && { ...task.spec, runtime: { $case: 'container', value: isolate(model, task, copied) } },
+    oneOff: task.oneOff && { ...task.oneOff, earlier: { volumes: Object.fromEntries(volumes), database } },
+  }
+}
+
+function findDatabaseKind(view: ReadView, { spec, service }: TaskModel): string {
+  const tasks = service ? [...view.tasks({ serviceId: service.id })] : []
+  const [reported = ''] = tasks.flatMap(({ status }) => status?.container?.database ?? [])
+  return findServiceDatabase(spec.task)?.database.kind ?? reported
+}
+
+/** Returns the sources by the targets of their mounts. */
+function matchSources(task: Task, sources: readonly DataSource[]): ReadonlyMap<string, DataSource> {
+  const matched = new Map<string, DataSource>()
+  for (const { source: name, target, readOnly, volume } of trackedMounts(task.spec)) {
+    const source = sources.find(({ original }) => isVolumeOf(name, task, original))
+    if (source === undefined && readOnly) continue
+    if (source === undefined) throw notFound('no-restore-point', `volume ${name} has no restore point and no backup`)
+    if (volume?.subpath)
+      throw failedPrecondition('cannot-run', `--at cannot mount a subpath of ${name}; use "essaim volume restore --as"`)
+    matched.set(target, source)
+  }
+  if (matched.size === 0) throw notFound('no-restore-point', 'the service has no named volume with earlier data')
+  return matched
+}
+
+/** A point is only on its node. A backup goes to the node that is trusted with the live data. */
+function chooseNode(view: ReadView, sources: readonly DataSource[]): string {
+  const owners = sources.flatMap(
+    ({ original }) => view.get('node', (view.get('volume', original.id) ?? original).nodeId) ?? [],
+  )
+  const [node] = [...sources.flatMap((source) => source.node ?? []), ...owners]
+  if (node === undefined)
+    throw failedPrecondition('cannot-run', 'the node of the data was removed; restore its volumes first')
+  if ((node.description?.featureLevel ?? 0) < EARLIER_DATA_LEVEL)
+    throw failedPrecondition(
+      'cannot-run',
+      `--at needs this version of Essaim on node ${node.description?.hostname ?? node.id}`,
+    )
+  return node.id
+}
+
+/** The service's names lead to the task itself, so that a client with the usual settings reaches the copy. */
+function isolate(model: TaskModel, { spec }: Task, copied: ReadonlyMap<string, DataSource>): ContainerSpec {
+  const container = containerOf({ ...model.spec, task: spec }) ?? ContainerSpec.create()
+  const shared = writableMounts(spec)
+  const mounts = container.mounts.map((mount) => {
+    const { target, readOnly } = mount
+    if (copied.has(target)) return Mount.fromPartial({ type: MountType.VOLUME, target, volume: { noCopy: true } })
+    return { ...mount, readOnly: readOnly || shared.includes(mount) }
+  })
+  const names = new Set([nameOf(model), ...model.spec.task.networks.flatMap(({ aliases }) => aliases)])
+  return { ...container, mounts, hosts: [...container.hosts, `127.0.0.1 ${[...names].join(' ')}`] }
+}
