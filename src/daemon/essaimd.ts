@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { chmodSync, mkdirSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { systemClock, type Clock } from '../shared/base/clock.ts'
+import { isSystemError } from '../shared/base/errors.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { CheckedClock } from './checked-clock.ts'
@@ -47,7 +48,7 @@ export interface EssaimdOptions {
  */
 const DATA_ROOT_MODE = 0o710
 
-export function createEssaimd({ configuration, logger, clock = systemClock() }: EssaimdOptions): Essaimd {
+export function createEssaimd({ configuration, logger, clock = createDaemonClock(logger) }: EssaimdOptions): Essaimd {
   const { dataRoot, execRoot } = configuration
   mkdirSync(execRoot, { recursive: true, mode: 0o711 })
   mkdirSync(dataRoot, { recursive: true, mode: DATA_ROOT_MODE })
@@ -128,4 +129,18 @@ function reloadAttributes(configuration: Configuration, hostname: string): Reado
     name: hostname,
     'registry-mirrors': JSON.stringify(configuration.registryMirrors),
   }
+}
+
+/** A failed system call in a periodic check must not end the daemon. The next period repeats the check. */
+function createDaemonClock(logger: Logger): Clock {
+  const clock = systemClock()
+  const attempt = (action: () => void): void => {
+    try {
+      action()
+    } catch (error) {
+      if (!isSystemError(error)) throw error
+      logger.warn({ error }, 'a periodic check has failed')
+    }
+  }
+  return { ...clock, every: (periodMs, action) => clock.every(periodMs, () => attempt(action)) }
 }

@@ -46,7 +46,7 @@ export async function stopParts(stages: Stages, options: DaemonStop): Promise<vo
   for (const stage of stages.toReversed()) await Promise.all(stage.map(async (part) => part.stop?.(options)))
 }
 
-export async function collectWarnings(parts: readonly NodePart[]): Promise<readonly string[]> {
+export async function collectWarnings(parts: readonly Pick<NodePart, 'warnings'>[]): Promise<readonly string[]> {
   return (await Promise.all(parts.map(async (part) => part.warnings?.() ?? []))).flat()
 }
 

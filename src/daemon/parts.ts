@@ -187,6 +187,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     parts.collection,
     parts.conditions,
     parts.probes,
+    { warnings: () => collectWarnings([volumes, engine, parts.images, parts.plugins.managed.quarantine]) },
     parts.clusterEvents,
     usage,
     metrics,

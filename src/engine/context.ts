@@ -1,6 +1,9 @@
 /** The data and functions that the engine's parts share. */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
+import { shortId } from '../shared/base/ids.ts'
+import type { RecordQuarantine } from '../shared/base/quarantine.ts'
+import type { RetryList } from '../shared/base/retry-list.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import type { UserNamespaces } from '../runtime/userns/index.ts'
 import type { CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
@@ -15,6 +18,10 @@ export interface EngineContext {
   readonly options: EngineOptions
   readonly directory: ContainerDirectory
   readonly records: RecordStore
+  /** The containers whose records cannot be read, by id. They are not in `directory`. */
+  readonly quarantine: RecordQuarantine
+  /** Cleanups and recoveries that have failed. */
+  readonly retries: RetryList
   readonly formerFolders: FormerFolders
   readonly events: EventHub
   readonly exits: ExitWatch
@@ -84,4 +91,20 @@ export async function changeDurably(
 ): Promise<void> {
   await change(container)
   await syncRecord(context, container)
+}
+
+type ContainerAction = 'clean up' | 'confirm the end of' | 'recover' | 'remove' | 'thaw'
+
+export const toRetryKey = (action: ContainerAction, id: string): string => `${action} ${id}`
+
+/** Repeats work that has failed, until it succeeds. Meanwhile, it is among the node's warnings. */
+export function retryLater(
+  { retries }: EngineContext,
+  { action, id, error }: { readonly action: ContainerAction; readonly id: string; readonly error: unknown },
+  work: () => Promise<void>,
+): void {
+  retries.add(toRetryKey(action, id), error, {
+    work,
+    describe: (reason) => `cannot ${action} container ${shortId(id)}: ${reason}`,
+  })
 }

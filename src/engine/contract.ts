@@ -224,6 +224,10 @@ export interface EngineProcess {
   holdRemapping(userNamespace: string | undefined): Promise<HeldRemapping>
   /** Returns the mapping that gives folders the sandbox's shifted owners, or undefined if this node cannot map layers. */
   sandboxMapping(): FolderMapping | undefined
+  /** Describes quarantined records and failed cleanups. */
+  warnings(): readonly string[]
+  /** Returns whether a quarantined container may be running. A container that is not found may then be that one. */
+  hasUnknownRun(): boolean
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
   start(): Promise<void>
   /** Stops the engine. The containers keep running. */

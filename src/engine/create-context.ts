@@ -1,6 +1,8 @@
 /** Creates the objects that the engine's parts share, and prepares the cgroups of this machine. */
 import { basename, join } from 'node:path'
 import { invalidArgument } from '../shared/base/errors.ts'
+import { RecordQuarantine } from '../shared/base/quarantine.ts'
+import { RetryList } from '../shared/base/retry-list.ts'
 import { adoptLeftControllers, CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import { planLog } from '../runtime/log/index.ts'
 import { UserNamespaces } from '../runtime/userns/index.ts'
@@ -48,7 +50,9 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     options,
     directory,
     userNamespaces,
-    records: new RecordStore(dataRoot, logger),
+    records: new RecordStore(options),
+    quarantine: new RecordQuarantine(options),
+    retries: new RetryList(options),
     formerFolders: new FormerFolders(dataRoot, logger),
     events: new EventHub(clock),
     exits: new ExitWatch(join(execRoot, 'exits'), onExit),

@@ -80,6 +80,15 @@ export class ContainerDirectory {
     this.#names.delete(name)
   }
 
+  /** Returns the id for which a name is reserved. */
+  idOfName(name: string): string | undefined {
+    return this.#names.get(name)
+  }
+
+  releaseNamesOf(id: string): void {
+    for (const [name, owner] of this.#names) if (owner === id) this.#names.delete(name)
+  }
+
   add(container: Container): void {
     if (this.#byId.has(container.id))
       throw alreadyExists('container-exists', `Conflict. The container id ${container.id} exists already`)

@@ -1,4 +1,5 @@
 /** Creates the engine's parts, and connects them. */
+import { quarantined } from '../shared/base/quarantine.ts'
 import type { EngineOptions } from './components.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
@@ -9,6 +10,7 @@ import { Ending } from './lifecycle/ending.ts'
 import { Eraser } from './lifecycle/eraser.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { Lifecycle } from './lifecycle/lifecycle.ts'
+import { findQuarantined } from './lifecycle/quarantined.ts'
 import { MemoryWatch } from './memory/watch.ts'
 import { findLink } from './network/links.ts'
 
@@ -29,7 +31,7 @@ export function createEngineParts(options: EngineOptions): EngineParts {
   const context = createContext(options, (id, exitCode) => {
     const container = context.directory.find(id)
     if (container) lifecycle.reportEnd(container, exitCode)
-    else context.exits.discard(id)
+    else if (!context.quarantine.has(id)) context.exits.discard(id)
   })
   const execs = new ExecTable(context)
   const health = new HealthMonitor(context)
@@ -39,7 +41,10 @@ export function createEngineParts(options: EngineOptions): EngineParts {
   const memory = new MemoryWatch(context, (container): void => ending.evict(container))
   const lifecycle = new Lifecycle(context, { execs, health, forwarding, eraser, memory })
   const ending = new Ending(context, lifecycle, eraser)
-  const get = (reference: string): Container =>
-    findLink(context.directory, reference)?.target ?? context.directory.get(reference)
+  const get = (reference: string): Container => {
+    // The name of a task stays unknown, so that its service can replace it.
+    if (findQuarantined(context, reference)?.startsWith(reference) === true) throw quarantined(`container ${reference}`)
+    return findLink(context.directory, reference)?.target ?? context.directory.get(reference)
+  }
   return { context, execs, health, forwarding, eraser, lifecycle, ending, memory, get }
 }

@@ -1,4 +1,9 @@
-/** Stores the record of each container as JSON in its folder. A crash at any moment leaves a complete record. */
+/**
+ * Stores the record of each container as JSON in its directory. A crash at any moment leaves a complete record.
+ *
+ * The record of a running container has a copy in its bundle, which is in memory. So a bad disk cannot make the daemon
+ * lose track of a process that writes to volumes.
+ */
 import {
   appendFileSync,
   fsyncSync,
@@ -6,7 +11,6 @@ import {
   mkdirSync,
   openSync,
   readdirSync,
-  readFileSync,
   renameSync,
   truncateSync,
   writeFileSync,
@@ -14,13 +18,16 @@ import {
 import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import pLimit from 'p-limit'
+import { bestEffortSync } from '../shared/base/best-effort.ts'
 import { checkedJson, parseCheckedJson } from '../shared/base/checked-file.ts'
-import { ignoreErrno, messageOf, systemErrorCode, unlessMalformed } from '../shared/base/errors.ts'
+import { dataLoss, ignoreErrno, messageOf, unlessMalformed } from '../shared/base/errors.ts'
+import { isObject } from '../shared/base/json-shape.ts'
 import type { Logger } from '../shared/base/logger.ts'
+import { pathExists, readBytesIfPresent, readRecord, readTextIfPresent } from '../shared/base/read-state.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../shared/api-types/containers.ts'
 import type { OciDescriptor } from '../shared/api-types/images.ts'
 import type { TaskEviction } from '../shared/causes/task-codes.ts'
-import type { Attachment } from './components.ts'
+import { type EngineOptions, type Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRanges } from '../runtime/userns/index.ts'
 import { spreadSubfolders } from '../runtime/layers/index.ts'
@@ -122,14 +129,6 @@ export interface ContainerRecord {
   readonly progress: ContainerProgress
 }
 
-export interface StoredContainers {
-  readonly records: readonly ContainerRecord[]
-  /** Ids of the folders without a complete record, which interrupted creations leave. */
-  readonly broken: readonly string[]
-  /** Ids of the containers whose record could not be read. It may be intact. */
-  readonly unreadable: readonly string[]
-}
-
 /** The file has one record per line. The last complete line is valid. */
 const FILE = 'container.jsonl'
 /**
@@ -146,6 +145,7 @@ const SYNCS_AT_ONCE = 2
 
 export class RecordStore {
   readonly #root: string
+  readonly #bundles: string
   readonly #syncs = pLimit(SYNCS_AT_ONCE)
   readonly #logger: Logger
   /** Size of each container's file in bytes. */
@@ -153,7 +153,8 @@ export class RecordStore {
   /** Records that could not be written yet. */
   readonly #unwritten = new Map<string, ContainerRecord>()
 
-  constructor(dataRoot: string, logger: Logger) {
+  constructor({ dataRoot, execRoot, logger }: Pick<EngineOptions, 'dataRoot' | 'execRoot' | 'logger'>) {
+    this.#bundles = join(execRoot, 'containers')
     this.#root = join(dataRoot, 'containers')
     this.#logger = logger
   }
@@ -167,7 +168,7 @@ export class RecordStore {
     return join(this.#root, id)
   }
 
-  #path(id: string): string {
+  path(id: string): string {
     return join(this.folder(id), FILE)
   }
 
@@ -175,7 +176,7 @@ export class RecordStore {
   async create(record: ContainerRecord, options: { readonly durable: boolean }): Promise<void> {
     const { id } = record.facts
     const line = formatLine(record)
-    const handle = await open(this.#path(id), 'a', 0o600)
+    const handle = await open(this.path(id), 'a', 0o600)
     try {
       await handle.writeFile(line)
       this.#sizes.set(id, line.length)
@@ -195,9 +196,10 @@ export class RecordStore {
   save(record: ContainerRecord): void {
     const { id } = record.facts
     const line = formatLine(record)
+    if (record.progress.status === 'running') this.#saveCopy(id, line)
     const size = (this.#sizes.get(id) ?? 0) + line.length
     if (size > FILE_LIMIT_BYTES) {
-      this.#replace(this.#path(id), line)
+      this.#replace(this.path(id), line)
       this.#sizes.set(id, line.length)
     } else {
       this.#append(id, line)
@@ -229,8 +231,14 @@ export class RecordStore {
     for (const record of [...this.#unwritten.values()]) this.note(record)
   }
 
+  #saveCopy(id: string, line: Buffer): void {
+    bestEffortSync('copy the record of a container', () =>
+      writeFileSync(join(this.#bundles, id, FILE), line, { mode: 0o600 }),
+    )
+  }
+
   #append(id: string, line: Buffer): void {
-    const path = this.#path(id)
+    const path = this.path(id)
     try {
       appendFileSync(path, line, { mode: 0o600 })
     } catch (error) {
@@ -266,7 +274,7 @@ export class RecordStore {
   }
 
   async #sync(id: string): Promise<void> {
-    const handle = await openMaybe(this.#path(id))
+    const handle = await openMaybe(this.path(id))
     try {
       await handle?.sync()
     } finally {
@@ -274,45 +282,67 @@ export class RecordStore {
     }
   }
 
-  /** Reads the folders of all containers. */
-  load(): StoredContainers {
-    const records: ContainerRecord[] = []
-    const broken: string[] = []
-    const unreadable: string[] = []
-    for (const id of readdirSync(this.#root)) {
-      try {
-        const record = this.#newest(id)
-        if (record) records.push(record)
-        else broken.push(id)
-      } catch (error) {
-        this.#logger.error({ container: id, reason: messageOf(error) }, "cannot read a container's record")
-        unreadable.push(id)
-      }
-    }
-    return { records, broken, unreadable }
+  /** Returns the ids of all containers that have a directory. */
+  list(): readonly string[] {
+    return readdirSync(this.#root)
   }
 
-  /** Returns undefined if there is no complete record. @throws the system's error, such as EIO */
-  #newest(id: string): ContainerRecord | undefined {
-    let bytes: Buffer
+  /**
+   * Returns undefined if the record was never completely written, as after an interrupted creation.
+   *
+   * @throws data-loss `record-corrupt`; the system's error
+   */
+  load(id: string): ContainerRecord | undefined {
+    let record: ContainerRecord | undefined
     try {
-      bytes = readFileSync(this.#path(id))
+      record = this.#newest(id)
     } catch (error) {
-      if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return undefined
-      throw error
+      const copy = this.#restoreFromCopy(id)
+      if (copy === undefined) throw error
+      return copy
     }
+    if (record === undefined) return pathExists(this.path(id)) ? this.#restoreFromCopy(id) : undefined
+    // An earlier version writes no copy.
+    if (record.progress.status === 'running' && pathExists(join(this.#bundles, id)))
+      this.#saveCopy(id, formatLine(record))
+    return record
+  }
+
+  #restoreFromCopy(id: string): ContainerRecord | undefined {
+    const copy = readRecord(join(this.#bundles, id, FILE), (_, bytes) => parsed(bytes, id)).value
+    if (copy === undefined) return undefined
+    this.#logger.warn({ container: id }, 'restoring the record of a running container from its copy')
+    // This makes `save` replace the file.
+    this.#sizes.set(id, FILE_LIMIT_BYTES)
+    this.note(copy)
+    return copy
+  }
+
+  /** Returns the last name in a corrupt record, if one is legible. @throws the system's error */
+  findName(id: string): string | undefined {
+    const names = (readTextIfPresent(this.path(id)) ?? '').matchAll(/"name":"([a-zA-Z\d][\w.-]+)","createdNs"/g)
+    return [...names].at(-1)?.[1]
+  }
+
+  #newest(id: string): ContainerRecord | undefined {
+    const bytes = readBytesIfPresent(this.path(id))
+    if (bytes === undefined) return undefined
     for (let end = bytes.lastIndexOf(NEWLINE); end >= 0;) {
       const before = end === 0 ? -1 : bytes.lastIndexOf(NEWLINE, end - 1)
-      const record = parsed(bytes.subarray(before + 1, end))
-      if (record?.facts.id === id) {
+      const record = parsed(bytes.subarray(before + 1, end), id)
+      if (record !== undefined) {
         // Remove an incomplete last line, so that the next record starts on a new line.
-        if (end + 1 < bytes.length) truncateSync(this.#path(id), end + 1)
+        if (end + 1 < bytes.length) truncateSync(this.path(id), end + 1)
         this.#sizes.set(id, end + 1)
         return record
       }
+      // An older line may not know that the container runs.
+      const copy = this.#restoreFromCopy(id)
+      if (copy !== undefined) return copy
       end = before
     }
-    return undefined
+    if (isIncomplete(bytes)) return undefined
+    throw dataLoss('record-corrupt', 'corrupt: no line is valid')
   }
 
   async remove(id: string): Promise<void> {
@@ -326,8 +356,17 @@ const NEWLINE = 0x0a
 
 const formatLine = (record: ContainerRecord): Buffer => Buffer.from(`${checkedJson(record)}\n`)
 
-function parsed(line: Buffer): ContainerRecord | undefined {
-  return unlessMalformed(() => parseCheckedJson(line.toString()) as ContainerRecord)
+function parsed(line: Buffer, id: string): ContainerRecord | undefined {
+  return unlessMalformed(() => {
+    const record = parseCheckedJson(line.toString()) as ContainerRecord
+    return record.facts.id === id && isObject(record.progress) ? record : undefined
+  })
+}
+
+/** A power cut leaves a file that was not synced empty, cut off within a line, or with blocks of zeros. */
+function isIncomplete(bytes: Buffer): boolean {
+  const isCutOff = bytes.toString().startsWith('{') && !bytes.includes(NEWLINE)
+  return bytes.length === 0 || isCutOff || bytes.includes(Buffer.alloc(8))
 }
 
 /** Returns undefined if the container no longer exists. */

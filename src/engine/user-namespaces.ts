@@ -13,7 +13,7 @@ import {
   type Remapping,
 } from '../runtime/userns/index.ts'
 import type { Volume } from '../shared/api-types/volumes.ts'
-import { messageOf } from '../shared/base/errors.ts'
+import { messageOf, throwIfTransient } from '../shared/base/errors.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
 import type { MountRecord } from './record.ts'
@@ -124,6 +124,7 @@ export async function probeSandbox({ options }: EngineContext): Promise<FolderMa
     probeLayers(mapping, options)
     if (canAnyUserRunNode()) return mapping
   } catch (error) {
+    throwIfTransient(error)
     reason = messageOf(error)
   }
   options.logger.info({ reason }, "COPY and ADD keep the host's user 0 on this node")

@@ -133,10 +133,10 @@ export class PlaneState {
     this.#names = undefined
   }
 
+  /** Forgets a sandbox. The caller removes its file. */
   dropSandbox(containerId: string): void {
     this.#sandboxes.delete(containerId)
     this.withdrawNotice({ topic: 'ports', subject: containerId })
-    this.store.removeSandbox(containerId)
     this.#names = undefined
   }
 

@@ -1,7 +1,8 @@
 /** Manages the network namespaces of containers. Every method must run alone, in the plane's queue. */
 import { mkdirSync } from 'node:fs'
-import { bestEffort } from '../shared/base/best-effort.ts'
+import { bestEffort, bestEffortSync } from '../shared/base/best-effort.ts'
 import { notFound, permissionDenied } from '../shared/base/errors.ts'
+import { pathExists } from '../shared/base/read-state.ts'
 import type { EndpointRequest, PluginLink, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/network-names.ts'
 import { checkEncryption } from './host-settings.ts'
@@ -29,6 +30,8 @@ export class Sandboxes {
    * remain.
    */
   readonly #vanishing = new Set<string>()
+  /** Dropped sandboxes whose namespace or file may still exist, by container id. */
+  readonly #remains = new Map<string, SandboxRecord>()
 
   constructor(options: SandboxesOptions) {
     this.#o = options
@@ -39,6 +42,7 @@ export class Sandboxes {
   async create(request: SandboxRequest): Promise<SandboxRecord> {
     const known = this.#o.state.sandbox(request.containerId)
     if (known?.ready === true) return known
+    await this.destroy(request.containerId)
     await checkEncryption(
       this.#o.kernel,
       request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId)),
@@ -54,6 +58,7 @@ export class Sandboxes {
       return record
     } catch (thrown) {
       await this.#abandon(record)
+      await bestEffort('remove a network namespace', () => this.#removeRemains(request.containerId))
       throw explainKernelError(thrown)
     }
   }
@@ -137,8 +142,22 @@ export class Sandboxes {
     this.#o.programmer.containers.forget(record.containerId)
     this.#o.programmer.invalidate()
     this.#records.releaseAddresses(record)
-    this.#o.state.dropSandbox(record.containerId)
+    this.#drop(record)
     await this.#o.ports.release(record.ports)
+  }
+
+  #drop(record: SandboxRecord): void {
+    this.#o.state.dropSandbox(record.containerId)
+    this.#remains.set(record.containerId, record)
+  }
+
+  /** Removes the namespace and the file of a dropped sandbox. After a failure, the next `destroy` tries again. */
+  async #removeRemains(containerId: string): Promise<void> {
+    const path = this.#remains.get(containerId)?.netnsPath
+    if (path === undefined) return
+    if (path !== '' && pathExists(path)) await this.#o.kernel.run([{ do: 'namespace.remove', path }])
+    this.#o.state.store.removeSandbox(containerId)
+    this.#remains.delete(containerId)
   }
 
   async connect(containerId: string, request: EndpointRequest): Promise<EndpointRecord> {
@@ -263,8 +282,9 @@ export class Sandboxes {
 
   async destroy(containerId: string): Promise<void> {
     const record = this.#o.state.sandbox(containerId)
-    if (record === undefined) return
-    this.#o.state.putSandbox({ ...record, ready: false })
+    if (record === undefined) return this.#removeRemains(containerId)
+    // A full disk must not keep the ports taken.
+    bestEffortSync('mark a sandbox as removed', () => this.#o.state.putSandbox({ ...record, ready: false }))
     await this.#o.resolvers.stop(containerId)
     // Do not release ports that could not be opened again after a daemon restart: another container may have them.
     const hasLostPorts = this.#o.state.noticeKeys('ports').some(({ subject }) => subject === containerId)
@@ -275,13 +295,14 @@ export class Sandboxes {
       this.#records.releaseAddresses(record)
       if (!hasLostPorts) await this.#o.ports.release(record.ports)
     }
+    await this.#removeRemains(containerId)
   }
 
   /** Removes a sandbox. The rules are removed first, so that no traffic is sent to a disappearing namespace. */
   async #takeDown(record: SandboxRecord): Promise<void> {
     for (const endpoint of record.endpoints)
       if (endpoint.hostInterface !== '') this.#vanishing.add(endpoint.hostInterface)
-    this.#o.state.dropSandbox(record.containerId)
+    this.#drop(record)
     this.#o.programmer.containers.forget(record.containerId)
     if (record.netnsPath === '') return
     const remove: KernelStep = { do: 'namespace.remove', path: record.netnsPath }

@@ -74,6 +74,7 @@ export class SimVolumeDisk {
       protect: () => undefined,
       forgetRemoved: nothing,
       removed: () => [],
+      isQuarantined: () => false,
       measure: (name) =>
         later(() => ({
           bytes: 0,

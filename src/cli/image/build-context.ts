@@ -6,6 +6,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { readBytesIfPresent } from '../../shared/base/read-state.ts'
 import { packTar, type PackedFile } from '../tar.ts'
 
 export interface PackedContext {
@@ -71,7 +72,7 @@ function findFolder(path: string): string {
 async function listMain(folder: string, file: string | undefined, stdin: Readable): Promise<ListedContext> {
   if (file === '-') return withExtra(folder, await buffer(stdin))
   const found = dockerfileIn(folder, file)
-  const ownIgnored = readIfPresent(`${resolve(folder, found)}.dockerignore`)
+  const ownIgnored = readBytesIfPresent(`${resolve(folder, found)}.dockerignore`)
   // On Windows, there is no relative path to another drive.
   if (found.startsWith('..') || isAbsolute(found))
     return withExtra(folder, readFileSync(resolve(folder, found)), ownIgnored)
@@ -79,8 +80,6 @@ async function listMain(folder: string, file: string | undefined, stdin: Readabl
   const forEngine = ['.dockerignore', dockerfile, `${dockerfile}.dockerignore`]
   return { files: listContext(folder, forEngine, ownIgnored), dockerfile }
 }
-
-const readIfPresent = (path: string): Buffer | undefined => (existsSync(path) ? readFileSync(path) : undefined)
 
 /** Returns the Dockerfile's path relative to the context. */
 function dockerfileIn(folder: string, file: string | undefined): string {
@@ -132,7 +131,7 @@ function isArchive(head: Buffer): boolean {
 function listContext(
   folder: string,
   always: readonly string[],
-  ignored = readIfPresent(join(folder, '.dockerignore')),
+  ignored = readBytesIfPresent(join(folder, '.dockerignore')),
 ): Iterable<PackedFile> {
   return listNames(folder, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
 }

@@ -360,7 +360,11 @@ function processOfFile(file: string): ProcessIdentity | undefined {
 function fileAppears(file: string, signal: AbortSignal): { readonly promise: Promise<void>; cancel(): void } {
   const { promise, resolve, reject } = Promise.withResolvers<undefined>()
   const onChange = (): void => {
-    if (pathExists(file)) resolve(undefined)
+    try {
+      if (pathExists(file)) resolve(undefined)
+    } catch (error) {
+      reject(error)
+    }
   }
   const cancel = watchFolder(path.dirname(file), onChange, file)
   signal.addEventListener(

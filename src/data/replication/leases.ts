@@ -1,7 +1,7 @@
 /** Renews this node's leases, with the leader and with the copies. One call to each of them covers all volumes. */
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import { type Timer, endsWithin } from '../../shared/base/clock.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { messageOf, unlessErrno } from '../../shared/base/errors.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { WriteProbe } from '../../shared/base/write-probe.ts'
@@ -145,7 +145,7 @@ export class Leases {
       // An owner that has lost its data stays silent, so that a copy takes over.
       owned: holdings
         .owned()
-        .filter((holding) => pathExists(holdings.findData(holding)?.path ?? ''))
+        .filter((holding) => unlessErrno(['EIO'], () => pathExists(holdings.findData(holding)?.path ?? '')))
         .map(({ id, member, problem, fenceProblem }) => ({
           volumeId: id,
           problem: problem || fenceProblem || holdings.problem,

@@ -22,12 +22,13 @@ import type { CreateOptions } from '../contract.ts'
 import { completeRequest, type CompleteRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
 import type { ContainerDirectory } from '../directory.ts'
-import { prepareImages, snapshotIdsOf, withImageIds } from '../files/image-mounts.ts'
+import { prepareImages, withImageIds } from '../files/image-mounts.ts'
 import { checkLinks } from '../network/links.ts'
 import { asReadOnly, mountRequests } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
+import { removeOrphan } from '../lifecycle/orphans.ts'
 import { securityOptions } from '../lifecycle/spec-input.ts'
 import { planStackCgroup } from '../stack-cgroups.ts'
 import { grantNamespace } from '../user-namespaces.ts'
@@ -273,8 +274,7 @@ async function build(
     return container
   } catch (error) {
     await abandonVolumes(services.volumes, id, mounts)
-    for (const snapshot of snapshotIdsOf(id, mounts)) await services.snapshots.remove(snapshot)
-    await records.remove(id)
+    await removeOrphan(context, id)
     if (error instanceof EssaimError) throw error
     throw invalidArgument('create-failed', messageOf(error), { cause: error })
   }

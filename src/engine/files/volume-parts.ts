@@ -4,9 +4,10 @@
  */
 import { lstatSync, mkdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { systemErrorCode } from '../../shared/base/errors.ts'
-import { listIfPresent } from '../../shared/base/read-state.ts'
+import { listIfPresent, pathExists } from '../../shared/base/read-state.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux/syscalls.ts'
@@ -38,19 +39,26 @@ export class VolumeParts implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    if (this.#count > 0) removeParts(this.#folder)
+    // The container may be running by now. The release of its run tries again.
+    if (this.#count > 0) bestEffortSync('unmount the parts of volumes', () => removeParts(this.#folder))
   }
 }
 
 /** Removes mounts that a killed process left. */
 export function removeLeftParts(execRoot: string): void {
   const root = join(execRoot, 'volume-parts')
-  for (const containerId of namesIn(root)) removeParts(join(root, containerId))
+  for (const containerId of listIfPresent(root)) removeParts(join(root, containerId))
+}
+
+/** Removes mounts that a failed disposal left. */
+export function removePartsOf(execRoot: string, containerId: string): void {
+  const folder = join(execRoot, 'volume-parts', containerId)
+  if (pathExists(folder)) removeParts(folder)
 }
 
 /** Removes only the mount points. If a mount is still there, its files belong to the user. */
 function removeParts(folder: string): void {
-  for (const name of namesIn(folder)) {
+  for (const name of listIfPresent(folder)) {
     makePrivate(join(folder, name))
     detachMount(join(folder, name))
     removeEmpty(join(folder, name))
@@ -75,8 +83,4 @@ function removeEmpty(path: string): void {
   } catch (error) {
     if (!['ENOENT', 'EBUSY', 'ENOTEMPTY'].includes(systemErrorCode(error) ?? '')) throw error
   }
-}
-
-function namesIn(folder: string): readonly string[] {
-  return listIfPresent(folder)
 }

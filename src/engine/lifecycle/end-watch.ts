@@ -5,7 +5,7 @@
  * no end is missed.
  */
 import { isAlive, signalProcess } from '../../runtime/container/index.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { ProcessIdentity } from '../../runtime/container/index.ts'
@@ -31,11 +31,8 @@ export class EndWatch {
 
   /** Checks all running containers. Call this every few seconds. */
   checkAll(): void {
-    try {
-      for (const container of this.#context.directory.all()) if (container.running) this.#check(container)
-    } catch (error) {
-      this.#context.options.logger.warn({ reason: messageOf(error) }, 'cannot check whether containers have ended')
-    }
+    for (const container of this.#context.directory.all())
+      if (container.running) bestEffortSync('check whether a container has ended', () => this.#check(container))
   }
 
   #check(container: Container): void {

@@ -1,6 +1,6 @@
 /** Stops, restarts, kills and removes containers. */
 import { sleep } from '../../shared/base/clock.ts'
-import { conflict, EssaimError, hasClass, messageOf } from '../../shared/base/errors.ts'
+import { conflict, EssaimError, hasClass, unlessErrno } from '../../shared/base/errors.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { isAlive, isBusy, signalNumber } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
@@ -156,20 +156,10 @@ export class Ending {
   #send(container: Container, signal: number): void {
     const { process: identity } = container.progress
     if (!identity || !isAlive(identity)) return
-    try {
-      process.kill(identity.pid, signal)
-    } catch (error) {
-      this.#context.options.logger.debug(
-        { container: container.id, reason: messageOf(error) },
-        'container exited before the signal was sent',
-      )
-    }
+    unlessErrno(['ESRCH'], () => process.kill(identity.pid, signal))
     // A frozen process handles the signal only after it resumes.
-    const cgroup = cgroupOf(this.#context, container)
-    if (container.progress.paused || this.#context.cgroups.isFrozen(cgroup)) {
-      this.#context.cgroups.freeze(cgroup, false)
-      container.progress.paused = false
-    }
+    this.#context.cgroups.thaw(cgroupOf(this.#context, container))
+    container.progress.paused = false
   }
 
   /** @throws conflict `container-stopped` */

@@ -1,7 +1,8 @@
 /** Deletes containers that have ended. */
-import { messageOf } from '../../shared/base/errors.ts'
+import { isSystemError, messageOf } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Container } from '../container.ts'
-import { syncRecord, timed, type EngineContext } from '../context.ts'
+import { retryLater, syncRecord, timed, type EngineContext } from '../context.ts'
 import { rememberFolders } from '../files/host-sources.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import { releaseVolumes } from '../files/volumes.ts'
@@ -21,29 +22,31 @@ export class Eraser {
     this.#forwarding = forwarding
   }
 
-  /** Deletes a container with `AutoRemove` in the background. Only logs a failure. */
+  /** Deletes a container with `AutoRemove` in the background.  */
   autoRemove(container: Container): void {
     // Another caller is already removing the container.
     if (container.removing) return
     container.removing = true
-    container.queue
-      .run(() => this.erase(container, { volumes: true }))
-      .catch((error: unknown) => {
-        container.removing = false
-        this.#context.options.logger.error(
-          { container: container.id, error },
-          'cannot remove a container after its exit',
-        )
-      })
+    void whenSettled(container.queue.run(() => this.erase(container, { volumes: true })))
   }
 
-  /** Deletes an ended container with all its files. */
-  erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
-    return timed(this.#context, 'delete', () => this.#erase(container, options))
+  /** Deletes an ended container with all its files. A failure is thrown, and also retried. */
+  async erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
+    const { id } = container
+    try {
+      await timed(this.#context, 'delete', () => this.#erase(container, options))
+    } catch (error) {
+      container.removing = false
+      retryLater(this.#context, { action: 'remove', id, error }, () =>
+        container.queue.run(() => this.#erase(container, options)),
+      )
+      throw error
+    }
   }
 
   async #erase(container: Container, options: { readonly volumes: boolean }): Promise<void> {
     const { records, exits, directory, events } = this.#context
+    if (directory.find(container.id) !== container) return
     const services = this.#context.options
     this.#execs.forgetContainer(container)
     container.restartTimer?.clear()
@@ -74,6 +77,7 @@ export class Eraser {
       try {
         await volumes.remove(mount.name, { force: false })
       } catch (error) {
+        if (isSystemError(error)) throw error
         logger.debug({ volume: mount.name, reason: messageOf(error) }, 'cannot remove an anonymous volume')
       }
     }

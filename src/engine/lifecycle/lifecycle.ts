@@ -3,10 +3,11 @@
  *
  * All this runs in the container's queue. So an exit that is detected during a start is handled after it.
  */
+import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
 import { EssaimError, conflict, messageOf } from '../../shared/base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
-import { nowNs, timed, type EngineContext } from '../context.ts'
+import { cgroupOf, nowNs, retryLater, timed, toRetryKey, type EngineContext } from '../context.ts'
 import type { ExecTable } from '../io/exec.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { MemoryWatch } from '../memory/watch.ts'
@@ -16,6 +17,7 @@ import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { ContainerLauncher } from './launcher.ts'
 import { noteOutOfMemory } from './out-of-memory.ts'
+import { refuseSecondWriter } from './quarantined.ts'
 import { releaseRun } from './release.ts'
 import { RestartPolicies } from './restart-policies.ts'
 import { exitCodeOfFailure, startError } from './start-error.ts'
@@ -59,7 +61,7 @@ export class Lifecycle {
 
   async #start(container: Container): Promise<void> {
     const { progress } = container
-    if (container.removing)
+    if (container.removing || progress.status === 'removing')
       throw conflict('container-removing', 'container is marked for removal and cannot be started')
     if (progress.paused) throw conflict('container-paused', 'cannot start a paused container, try unpause instead')
     if (container.running)
@@ -70,6 +72,7 @@ export class Lifecycle {
         `cannot start container ${container.id}: its task has ended, and the service runs another in its place; ` +
           '"docker service update --force" starts new tasks',
       )
+    if (this.#context.retries.has(toRetryKey('clean up', container.id))) await this.release(container)
     // A task that waits for another server tries again and again.
     if (progress.startedNs === '') this.#databases.refuseSecondServer(container)
     container.restartTimer?.clear()
@@ -80,6 +83,7 @@ export class Lifecycle {
     delete progress.health
     delete progress.eviction
     try {
+      refuseSecondWriter(this.#context, container)
       await timed(this.#context, 'start', () => this.#launcher.launch(container))
     } catch (error) {
       await this.#failedStart(container, error)
@@ -88,8 +92,18 @@ export class Lifecycle {
 
   async #failedStart(container: Container, thrown: unknown): Promise<never> {
     const { progress } = container
+    const run = progress.process
     const error = startError(thrown, container.facts.path)
-    await this.#context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
+    const runtime = this.#context.runtime(container.facts.hostConfig.Runtime)
+    await bestEffort('delete a container that did not start', () => runtime.destroy(container.id))
+    // Its program may have begun. If it cannot be killed, the container counts as running until a retry succeeds.
+    if (container.running)
+      await this.#killAll(container).catch((cause: unknown) => {
+        retryLater(this.#context, { action: 'clean up', id: container.id, error: cause }, () =>
+          this.#killRun(container, run),
+        )
+        throw error
+      })
     progress.status = progress.startedNs === '' ? 'created' : 'exited'
     progress.exitCode = exitCodeOfFailure(error.message)
     progress.error = error.message
@@ -103,10 +117,25 @@ export class Lifecycle {
     throw error
   }
 
-  /** Like `ended`, for callers that do not wait. Only logs a failure. */
+  #killAll(container: Container): Promise<void> {
+    return this.#context.cgroups.killAll(cgroupOf(this.#context, container), this.#context.options.clock)
+  }
+
+  #killRun(container: Container, run: ContainerProgress['process']): Promise<void> {
+    return container.queue.run(async () => {
+      if (container.progress.process === run) await this.#killAll(container)
+    })
+  }
+
+  /** Like `ended`, for callers that do not wait. A failure is retried. */
   reportEnd(container: Container, exitCode: number): void {
+    const { id, progress } = container
+    const run = progress.process
+    if (this.#context.retries.has(toRetryKey('confirm the end of', id))) return
     this.ended(container, exitCode).catch((error: unknown) => {
-      this.#context.options.logger.error({ container: container.id, error }, 'cannot clean up an exited container')
+      retryLater(this.#context, { action: 'confirm the end of', id, error }, async () => {
+        if (progress.process === run) await this.ended(container, exitCode)
+      })
     })
   }
 
@@ -126,11 +155,13 @@ export class Lifecycle {
     const { progress } = container
     const { records, events, exits, options } = this.#context
     this.#health.end(container)
+    // Without its own PID namespace, a container's other processes outlive the first one.
+    await this.#killAll(container)
     const ranMs = Number((nowNs(this.#context) - BigInt(progress.startedNs || '0')) / 1_000_000n)
     progress.exitCode = exitCode
     progress.paused = false
     progress.finishedNs = String(nowNs(this.#context))
-    noteOutOfMemory(this.#context, container)
+    bestEffortSync('read the OOM events of a container', () => noteOutOfMemory(this.#context, container))
     this.#memory.end(container)
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')
@@ -141,7 +172,8 @@ export class Lifecycle {
     await this.release(container)
     // Keep the exit file until the record is written, because the next start of the daemon may need it. The record of a
     // container that removes itself is no longer written.
-    if (removesItself || records.note(container.record)) exits.discard(container.id)
+    if (removesItself || records.note(container.record))
+      bestEffortSync('delete an exit file', () => exits.discard(container.id))
     // As in Docker, `die` is sent only after `release`, because a client that sees it may reuse the container's ports
     // at once. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
     events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })

@@ -7,7 +7,7 @@ import { allOrNone, untilAborted } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, retryLater, type EngineContext } from '../context.ts'
 import { startThawWatchdog } from './thaw-watchdog.ts'
 
 /** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
@@ -21,7 +21,10 @@ export function pause(context: EngineContext, container: Container): Promise<voi
   return container.queue.run(async () => {
     if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
     if (container.progress.paused) throw conflict('container-paused', `container ${container.id} is already paused`)
-    await freeze(context, container)
+    await freeze(context, container).catch((error: unknown) => {
+      thaw(context, container)
+      throw error
+    })
     container.progress.paused = true
     context.records.note(container.record)
     context.events.container(container, 'pause')
@@ -35,7 +38,6 @@ async function freeze(context: EngineContext, container: Container): Promise<voi
   const state = await awaitFreeze(context, cgroup)
   if (state === 'none') throw interrupted(container)
   if (state === 'partly') {
-    context.cgroups.freeze(cgroup, false)
     throw internalError(
       'still-running',
       `cannot pause container ${container.id}: not all of its processes could be stopped`,
@@ -99,8 +101,8 @@ async function freezeDuring<T>(
       container.thawed = thawed.promise
     }
     await awaitExecStarts(context, active)
-    const thaw = context.cgroups.describeThaw(active.map((container) => cgroupOf(context, container)))
-    if (active.length > 0) limits.use(await startThawWatchdog(thaw, limitMs + WATCHDOG_DELAY_MS))
+    const thawing = context.cgroups.describeThaw(active.map((container) => cgroupOf(context, container)))
+    if (active.length > 0) limits.use(await startThawWatchdog(thawing, limitMs + WATCHDOG_DELAY_MS))
     const late = new AbortController()
     const tooLong = deadlineExceeded(
       'freeze-too-long',
@@ -117,7 +119,7 @@ async function freezeDuring<T>(
     return result
   } finally {
     thawed.resolve(undefined)
-    for (const container of active) endFreeze(context, container)
+    for (const container of active) thaw(context, container)
   }
 }
 
@@ -130,14 +132,24 @@ async function awaitExecStarts(context: EngineContext, containers: readonly Cont
   await endsWithin(context.options.clock, FREEZE_TIMEOUT_MS, Promise.all(starts))
 }
 
-/** Ends a freeze of `whileFrozen`, also one that a killed daemon has left. A pause by a user stays. */
+/** Ends a freeze of `whileFrozen` that a killed daemon has left. A pause by a user stays. */
 export function endFreeze(context: EngineContext, container: Container): void {
+  if (pathExists(markerOf(context, container))) thaw(context, container)
+}
+
+/** Depends on no read, and never throws: a failure is retried. */
+function thaw(context: EngineContext, container: Container): void {
   container.thawed = undefined
-  const marker = markerOf(context, container)
-  if (!pathExists(marker)) return
-  const cgroup = cgroupOf(context, container)
-  if (context.cgroups.isFrozen(cgroup)) context.cgroups.freeze(cgroup, false)
-  rmSync(marker, { force: true })
+  const attempt = (): void => {
+    // A user may have paused the container before a retry.
+    if (!container.progress.paused) context.cgroups.thaw(cgroupOf(context, container))
+    rmSync(markerOf(context, container), { force: true })
+  }
+  try {
+    attempt()
+  } catch (error) {
+    retryLater(context, { action: 'thaw', id: container.id, error }, () => container.queue.run(async () => attempt()))
+  }
 }
 
 function markerOf(context: EngineContext, container: Container): string {

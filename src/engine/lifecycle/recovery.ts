@@ -1,20 +1,22 @@
 /**
  * Restores the state of all containers after a start of the daemon. Running containers continue, ended ones get their
- * exit code, incomplete ones are removed, and restart policies apply.
+ * exit code, incomplete ones are removed, and restart policies apply. What fails for one container is retried, and does
+ * not delay the others.
  */
-import { readdirSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { ignoreErrno, messageOf } from '../../shared/base/errors.ts'
+import { shortId } from '../../shared/base/ids.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
-import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
+import { isAlive, signalProcess, startsWithDaemon } from '../../runtime/container/index.ts'
 import { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, retryLater, type EngineContext } from '../context.ts'
 import { EXIT_UNKNOWN } from './end-watch.ts'
 import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
-import { containerOfSnapshot } from '../files/image-mounts.ts'
 import type { Lifecycle } from './lifecycle.ts'
+import { listOrphans, removeOrphan } from './orphans.ts'
 import { endFreeze } from './pausing.ts'
+import { releaseReserved, removeQuarantined, reserveFor } from './quarantined.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { ContainerRecord } from '../record.ts'
 import { removeLeftParts } from '../files/volume-parts.ts'
@@ -28,24 +30,68 @@ interface RecoveryParts {
 }
 
 export async function recover(parts: RecoveryParts): Promise<void> {
-  const { context, forwarding } = parts
-  const { records, broken, unreadable } = context.records.load()
-  const containers = records.map((record) => adopt(context, record))
-  const known = new Set(containers.map((container) => container.id))
-  // Remove processes first, because they use everything else.
-  await removeOrphanedStates(context, known)
-  await removeOrphanedNetworks(context, known)
-  removeOrphanedFolders(context, known)
-  removeLeftParts(context.options.execRoot)
-  // Keep the snapshots of containers with an unreadable record. The disk error may be gone at the next start.
-  await removeOrphanedSnapshots(context, new Set([...known, ...unreadable]))
-  for (const id of broken) {
-    context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')
-    await context.records.remove(id)
+  const { context } = parts
+  const { records, quarantine, directory } = context
+  const started = Promise.withResolvers<undefined>()
+  for (const id of records.list()) {
+    const subject = {
+      name: `container ${shortId(id)}`,
+      path: records.path(id),
+      fix: `run "docker rm -f ${shortId(id)}"`,
+    }
+    await quarantine.loadAsync(id, subject, async () => {
+      if (quarantine.has(id)) return await started.promise.then(() => recoverLate(parts, id))
+      const record = records.load(id)
+      if (record) adopt(context, record)
+    })
   }
-  for (const container of containers) await restoreState(parts, container)
-  for (const container of context.directory.all()) forwarding.begin(container, undefined)
-  for (const container of containers) maybeStart(parts, container)
+  reserveFor(context, quarantine.keys())
+  for (const id of listOrphans(context)) await removeOrphan(context, id)
+  removeLeftParts(context.options.execRoot)
+  await recoverAll(parts, directory.all())
+  started.resolve(undefined)
+}
+
+/** @throws while the record of a quarantined container still cannot be read */
+async function recoverLate(parts: RecoveryParts, id: string): Promise<void> {
+  const { context } = parts
+  const record = context.records.load(id)
+  if (record === undefined) return removeQuarantined(context, id)
+  context.quarantine.delete(id)
+  releaseReserved(context, id)
+  // A name that was not legible may have been taken meanwhile.
+  if (!context.directory.isFree(record.facts.name)) record.facts.name += `-${shortId(id)}`
+  await recoverAll(parts, [adopt(context, record)])
+}
+
+/** Restores all states first, because a container that starts may need the namespaces or volumes of others. */
+async function recoverAll(parts: RecoveryParts, containers: readonly Container[]): Promise<void> {
+  const restored: Container[] = []
+  for (const container of containers) {
+    const { startedNs } = container.progress
+    try {
+      await restoreState(parts, container)
+      restored.push(container)
+    } catch (error) {
+      retryLater(parts.context, { action: 'recover', id: container.id, error }, async () => {
+        await container.queue.run(() => Promise.resolve())
+        // A user may have started or removed it meanwhile.
+        if (container.progress.startedNs !== startedNs || !isListed(parts.context, container)) return
+        await restoreState(parts, container)
+        proceed(parts, container)
+      })
+    }
+  }
+  for (const container of restored) proceed(parts, container)
+}
+
+const isListed = ({ directory }: EngineContext, container: Container): boolean =>
+  directory.find(container.id) === container
+
+function proceed(parts: RecoveryParts, container: Container): void {
+  if (!isListed(parts.context, container)) return
+  parts.forwarding.begin(container, undefined)
+  maybeStart(parts, container)
 }
 
 function adopt(context: EngineContext, record: ContainerRecord): Container {
@@ -55,6 +101,7 @@ function adopt(context: EngineContext, record: ContainerRecord): Container {
     if (mount.name === undefined) continue
     try {
       context.options.volumes.refer(mount.name, container.id)
+      if (container.running) context.options.volumes.noteMounted(mount.name, container.id)
     } catch (error) {
       context.options.logger.warn(
         { container: container.id, volume: mount.name, reason: messageOf(error) },
@@ -63,39 +110,6 @@ function adopt(context: EngineContext, record: ContainerRecord): Container {
     }
   }
   return container
-}
-
-function removeOrphanedFolders(context: EngineContext, known: ReadonlySet<string>): void {
-  const root = join(context.options.execRoot, 'containers')
-  for (const id of readFolders(root)) {
-    if (known.has(id)) continue
-    context.userNamespaces.release(id)
-    detachMount(join(root, id, 'memory'))
-    detachMount(join(root, id, 'shm'))
-    rmSync(join(root, id), { recursive: true, force: true })
-    context.exits.discard(id)
-  }
-}
-
-/** Removes containers that an OCI runtime knows but that have no record. */
-async function removeOrphanedStates(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
-  for (const runtime of context.runtimes) {
-    for (const id of runtime.known()) if (!known.has(id)) await runtime.destroy(id)
-  }
-}
-
-async function removeOrphanedNetworks(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
-  const { plane } = context.options
-  for (const { containerId } of plane.sandboxes()) if (!known.has(containerId)) await plane.destroySandbox(containerId)
-}
-
-async function removeOrphanedSnapshots(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
-  for (const id of context.options.snapshots.list())
-    if (!known.has(containerOfSnapshot(id))) await context.options.snapshots.remove(id)
-}
-
-function readFolders(root: string): readonly string[] {
-  return unlessErrno(['ENOENT'], () => readdirSync(root)) ?? []
 }
 
 async function restoreState(parts: RecoveryParts, container: Container): Promise<void> {
@@ -107,18 +121,19 @@ async function restoreState(parts: RecoveryParts, container: Container): Promise
   }
   if (progress.status === 'removing') {
     container.removing = true
+    await lifecycle.release(container)
     await eraser.erase(container, { volumes: false })
     return
   }
   if (progress.status !== 'running') {
     // The periodic comparison with the cluster releases these addresses.
     delete progress.attachments
-    await removeInterruptedStart(context, lifecycle, container)
+    await container.queue.run(() => removeInterruptedStart(context, lifecycle, container))
     return
   }
   if (context.exits.exitCode(container.id) !== undefined) return
   if (progress.process && isAlive(progress.process)) {
-    await resume(context, health, container)
+    await container.queue.run(() => resume(context, health, container))
     if (context.options.snapshots.hasLostLayers(container.id)) {
       context.options.logger.warn({ container: container.id }, 'killing a container whose image has a damaged layer')
       signalProcess(progress.process, 'SIGKILL')
@@ -148,27 +163,22 @@ async function removeInterruptedStart(
   container: Container,
 ): Promise<void> {
   const folder = bundleFolder(context, container.id)
-  const remains = readFolders(join(context.options.execRoot, 'containers')).includes(container.id)
-  if (!remains && !context.options.snapshots.isMounted(container.id)) return
+  if (container.running) return
+  if (!pathExists(folder) && !context.options.snapshots.isMounted(container.id)) return
   context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   await lifecycle.release(container)
 }
 
 async function resume(context: EngineContext, health: HealthMonitor, container: Container): Promise<void> {
+  if (!container.running) return
+  endFreeze(context, container)
   // The daemon may have been killed between writing the record and starting the program. The first process then still
-  // waits, and may run now.
+  // waits, and may run now. The runtime refuses a container that is already running.
   await context
     .runtime(container.facts.hostConfig.Runtime)
     .start(container.id)
-    .catch((error: unknown) => {
-      if (systemErrorCode(error) !== 'ENOENT' && systemErrorCode(error) !== 'ENXIO')
-        context.options.logger.debug(
-          { container: container.id, reason: messageOf(error) },
-          'container is already running',
-        )
-    })
-  endFreeze(context, container)
+    .catch(ignoreErrno('ENOENT', 'ENXIO', 'runtime-refused'))
   container.progress.paused = context.cgroups.isFrozen(cgroupOf(context, container))
   const sources = new Map<string, string>()
   for (const mount of container.mounts) {

@@ -2,14 +2,14 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
-import { messageOf } from '../../shared/base/errors.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { detach } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, retryLater, toRetryKey, type EngineContext } from '../context.ts'
 import { networkKind } from '../network/networks.ts'
+import { removePartsOf } from '../files/volume-parts.ts'
 import { unmountSources } from '../files/volumes.ts'
 
 /**
@@ -20,7 +20,7 @@ const COMMANDS_TIMEOUT_MS = 5_000
 
 /**
  * Releases a run that has ended, was interrupted or never began. It may already be released. The log and the
- * container's writable layer stay. Never rejects: errors are logged.
+ * container's writable layer stay. Never rejects: a failure is retried.
  * @param commandsEnded resolves when the commands of `docker exec` in the container have ended
  */
 export async function releaseRun(
@@ -28,37 +28,57 @@ export async function releaseRun(
   container: Container,
   commandsEnded: () => Promise<void>,
 ): Promise<void> {
+  const { id } = container
+  const release = (): Promise<void> => releaseResources(context, container, commandsEnded)
+  try {
+    await release()
+    context.retries.delete(toRetryKey('clean up', id))
+  } catch (error) {
+    // The resources of a later run have the same names. Its own release covers them.
+    retryLater(context, { action: 'clean up', id, error }, () =>
+      container.queue.run(async () => {
+        if (!container.running) await release()
+      }),
+    )
+  }
+}
+
+/** Attempts every step. @throws the first error */
+async function releaseResources(
+  context: EngineContext,
+  container: Container,
+  commandsEnded: () => Promise<void>,
+): Promise<void> {
   const { options, cgroups } = context
+  const { id } = container
   await container.copies.end(options.clock)
-  const id = container.id
-  const bundle = bundleFolder(context, id)
   // The network takes longest, so its thread starts first. This thread then releases cgroups and mounts, while libuv's
   // threads delete files.
-  const network = networkKind(container) === 'sandbox' ? releaseNetwork(context, container) : Promise.resolve()
-  const removal = cgroups.remove(cgroupOf(context, container), options.clock)
-  context.userNamespaces.release(id)
-  const unmounted = options.snapshots.unmountRootfs(id)
-  if (container.memoryFiles.length > 0 || pathExists(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
-  if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
-  const forgotten = context.runtime(container.facts.hostConfig.Runtime).forget(id)
-  const outcomes = await Promise.allSettled([
-    network,
-    removal,
-    unmounted,
-    unmountSources(options.volumes, container),
-    // Delete the bundle only after `forget`, which runs the container's OCI hooks in that folder.
-    Promise.allSettled([endsWithin(options.clock, COMMANDS_TIMEOUT_MS, commandsEnded()), forgotten]).then(() =>
-      rm(bundle, { recursive: true, force: true }),
-    ),
-    forgotten,
-  ])
-  for (const outcome of outcomes) {
-    if (outcome.status === 'rejected')
-      options.logger.warn(
-        { container: id, reason: messageOf(outcome.reason) },
-        'cannot release a resource of an exited container',
-      )
-  }
+  const steps = [
+    () => networkKind(container) === 'sandbox' && releaseNetwork(context, container),
+    () => cgroups.remove(cgroupOf(context, container), options.clock),
+    () => context.userNamespaces.release(id),
+    () => removePartsOf(options.execRoot, id),
+    () => options.snapshots.unmountRootfs(id),
+    () => unmountSources(options.volumes, container),
+    () => removeBundle(context, container, commandsEnded),
+  ]
+  const outcomes = await Promise.allSettled(steps.map(async (step) => step()))
+  for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason
+}
+
+async function removeBundle(
+  context: EngineContext,
+  { id, facts }: Container,
+  commandsEnded: () => Promise<void>,
+): Promise<void> {
+  const bundle = bundleFolder(context, id)
+  if (pathExists(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
+  if (facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
+  // `forget` runs the container's OCI hooks in the bundle.
+  await context.runtime(facts.hostConfig.Runtime).forget(id)
+  await endsWithin(context.options.clock, COMMANDS_TIMEOUT_MS, commandsEnded())
+  await rm(bundle, { recursive: true, force: true })
 }
 
 async function releaseNetwork(context: EngineContext, container: Container): Promise<void> {

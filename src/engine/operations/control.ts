@@ -1,8 +1,10 @@
 /** Starts, stops, pauses and removes containers. */
+import { quarantined } from '../../shared/base/quarantine.ts'
 import { changeDurably, syncRecord } from '../context.ts'
 import type { ContainerControl } from '../contract.ts'
 import { noticeMemoryKills } from '../lifecycle/out-of-memory.ts'
 import { pause, unpause, whileFrozen } from '../lifecycle/pausing.ts'
+import { findQuarantined, removeQuarantined } from '../lifecycle/quarantined.ts'
 import { removeLinkLines } from '../network/host-files.ts'
 import { removeLink } from '../network/links.ts'
 import type { EngineParts } from '../parts.ts'
@@ -29,6 +31,11 @@ export function createContainerControl({ context, lifecycle, ending, memory, get
     },
 
     async remove(reference, options) {
+      const quarantinedId = findQuarantined(context, reference)
+      if (quarantinedId !== undefined) {
+        if (!options.force) throw quarantined(`container ${reference}`)
+        return removeQuarantined(context, quarantinedId)
+      }
       if (!options.link) return ending.remove(get(reference), reference, options)
       const link = await removeLink(context, reference)
       removeLinkLines(context, link)

@@ -8,6 +8,7 @@ import type { EngineProcess } from '../contract.ts'
 import { LogRotation } from '../io/output.ts'
 import { EndWatch } from '../lifecycle/end-watch.ts'
 import { MemoryReserve } from '../lifecycle/memory-reserve.ts'
+import { findUnknownRun } from '../lifecycle/quarantined.ts'
 import { recover } from '../lifecycle/recovery.ts'
 import type { EngineParts } from '../parts.ts'
 import { grantNamespace, probeSandbox } from '../user-namespaces.ts'
@@ -39,6 +40,8 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
     userNamespaceProblem: () => context.userNamespaces.problem,
     holdRemapping: (stack) => context.userNamespaces.hold(grantNamespace(context, stack, [])),
     sandboxMapping: () => sandboxMapping,
+    warnings: () => [...context.quarantine.warnings(), ...context.retries.warnings()],
+    hasUnknownRun: () => findUnknownRun(context) !== undefined,
 
     async start() {
       if (isStarted) return
@@ -58,6 +61,8 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
       isStarted = false
       checks?.clear()
       memory.stop()
+      context.quarantine.stop()
+      context.retries.stop()
       health.stop()
       context.exits.stop()
       await settle(context)

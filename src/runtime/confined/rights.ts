@@ -1,6 +1,6 @@
 /** Gives programs rights on files in a user namespace, where they have no capability on the host. */
 import { closeSync } from 'node:fs'
-import { messageOf } from '../../shared/base/errors.ts'
+import { messageOf, throwIfTransient } from '../../shared/base/errors.ts'
 import { OWN_USERS } from '../../shared/base/own-users.ts'
 import type { Owner } from '../tree/index.ts'
 import { createUserNamespace } from '../userns/kernel.ts'
@@ -57,7 +57,10 @@ export function openSandboxNamespaces(): NonNullable<typeof opening> {
   const create = (ids: readonly string[]): Promise<number> => createUserNamespace({ uids: ids, gids: ids })
   opening ??= Promise.all([create(SHIFTED_IDS), create([...SHIFTED_IDS, HOST_ROOT]), create(UNCHANGED_IDS)]).then(
     ([shifted, forMounts, unchanged]) => ({ shifted, forMounts, unchanged }),
-    (error: unknown) => ({ problem: messageOf(error) }),
+    (error: unknown) => {
+      throwIfTransient(error)
+      return { problem: messageOf(error) }
+    },
   )
   return opening
 }

@@ -1,6 +1,6 @@
 /** Loads the AppArmor profile that confines containers. It has the same name as Docker's. */
 import { readFileSync } from 'node:fs'
-import { messageOf } from '../../shared/base/errors.ts'
+import { messageOf, throwIfTransient } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { runProgramSync } from '../../shared/base/program.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
@@ -37,6 +37,7 @@ export function loadAppArmorProfile(logger: Logger): boolean {
     })
     return true
   } catch (error) {
+    throwIfTransient(error)
     logger.warn(
       { reason: messageOf(error), hint: 'apt-get install apparmor, then restart essaimd' },
       'AppArmor does not confine containers: its profile cannot be loaded',

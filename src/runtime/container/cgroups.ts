@@ -185,6 +185,11 @@ export class Cgroups {
     this.write(controller, cgroup, request, frozen ? values.frozen : values.thawed)
   }
 
+  /** Thaws the cgroup without reading its state, which could fail. Does nothing if it does not exist. */
+  thaw(cgroup: string): void {
+    unlessErrno(['ENOENT', 'ENODEV'], () => this.freeze(cgroup, false))
+  }
+
   /** Returns what another process must write to which files to thaw the cgroups. */
   describeThaw(cgroups: readonly string[]): { readonly files: readonly string[]; readonly value: string } {
     const { controller, request, values } = freezerFiles(this.version)
@@ -210,6 +215,21 @@ export class Cgroups {
   /** Removes the cgroup from every hierarchy in which it has no processes. */
   removeIfEmpty(cgroup: string): void {
     for (const { mountPoint } of this.#hierarchies) removeTree(join(mountPoint, cgroup))
+  }
+
+  /**
+   * Kills all processes in the cgroup. Resolves only when it is known to be empty or gone.
+   *
+   * @throws internal `cgroup-busy`; the system's error
+   */
+  async killAll(cgroup: string, clock: Clock): Promise<void> {
+    const untilMs = clock.monotonicMs() + REMOVAL_LIMIT_MS
+    for (let pids = this.processes(cgroup); pids.length > 0; pids = this.processes(cgroup)) {
+      if (clock.monotonicMs() > untilMs) throw internalError('cgroup-busy', `processes in ${cgroup} survive SIGKILL`)
+      for (const pid of pids) killQuietly(pid)
+      this.thaw(cgroup)
+      await sleep(clock, REMOVAL_RETRY_MS)
+    }
   }
 
   /**

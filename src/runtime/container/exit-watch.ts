@@ -4,6 +4,7 @@
  */
 import { mkdirSync, readdirSync, readFileSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { watchFolder } from '../../shared/base/folder-watch.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
@@ -27,7 +28,7 @@ export class ExitWatch {
     mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
     this.#unwatch = watchFolder(this.#folder, (_, name) => {
       // An event without a name means that events were lost: scan all files.
-      if (name === null) this.scan()
+      if (name === null) bestEffortSync('list the exit files', () => this.scan())
       else if (CONTAINER_ID.test(name)) this.#check(name)
     })
     this.scan()
@@ -60,11 +61,14 @@ export class ExitWatch {
     unlessErrno(['ENOENT'], () => unlinkSync(file))
   }
 
+  /** After a failure, the engine's regular check of processes finds the exit. */
   #check(containerId: string): void {
     if (this.#seen.has(containerId)) return
-    const code = this.exitCode(containerId)
-    if (code === undefined) return
-    this.#seen.add(containerId)
-    this.#onExit(containerId, code)
+    bestEffortSync('read an exit file', () => {
+      const code = this.exitCode(containerId)
+      if (code === undefined) return
+      this.#seen.add(containerId)
+      this.#onExit(containerId, code)
+    })
   }
 }

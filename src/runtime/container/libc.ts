@@ -7,6 +7,7 @@
  */
 import { closeSync } from 'node:fs'
 import pLimit from 'p-limit'
+import { unlessErrno } from '../../shared/base/errors.ts'
 import { libc, systemError } from '../../shared/base/libc.ts'
 
 const O_CLOEXEC = 0o2000000
@@ -179,7 +180,7 @@ export function mountFilesystem(source: string, target: string, type: string, fl
   checked(`mount ${target}`, libc.mount(source, target, type, flags, data))
 }
 
-/** Unmounts lazily. Does nothing when `target` is not mounted. */
+/** Unmounts lazily. Does nothing when `target` is not mounted. @throws the system's error */
 export function detachMount(target: string): void {
-  libc.umount2(target, MNT_DETACH)
+  unlessErrno(['EINVAL', 'ENOENT', 'ENOTDIR'], () => checked(`umount ${target}`, libc.umount2(target, MNT_DETACH)))
 }

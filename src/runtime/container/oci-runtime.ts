@@ -261,12 +261,16 @@ export class OciRuntime {
     return listIfPresent(this.#stateRoot).filter((name) => !name.startsWith('.'))
   }
 
-  /** Removes what a failed create left behind. */
+  /**
+   * Kills a container, and deletes its state.
+   *
+   * @throws internal `program-failed` if the runtime cannot run. The state then stays, because only it names the processes
+   */
   async destroy(id: string): Promise<void> {
     if (!pathExists(join(this.#stateRoot, id))) return
-    await bestEffort("delete a container's state in the OCI runtime", () =>
-      this.#runtimeCommand('delete', '--force', id),
-    )
+    // The runtime refuses the state of an interrupted creation.
+    const options = { timeoutMs: RUNTIME_TIMEOUT_MS, anyExitCode: true }
+    await runProgram(this.#path, ['--root', this.#stateRoot, 'delete', '--force', id], options)
     await this.forget(id)
   }
 

@@ -100,13 +100,8 @@ export class ContentStore {
   async verify(digest: string): Promise<boolean> {
     if (!this.has(digest)) throw notFound('no-such-blob', `no such blob: ${digest}`)
     const hash = createHash('sha256')
-    try {
-      for await (const chunk of this.open(digest) as AsyncIterable<Buffer>) hash.update(chunk)
-      if (`sha256:${hash.digest('hex')}` === digest) return true
-    } catch (error) {
-      // A disk sector that cannot be read is damage, too.
-      if (systemErrorCode(error) !== 'EIO') throw error
-    }
+    for await (const chunk of this.open(digest) as AsyncIterable<Buffer>) hash.update(chunk)
+    if (`sha256:${hash.digest('hex')}` === digest) return true
     await rm(this.path(digest), { force: true })
     return false
   }

@@ -168,6 +168,8 @@ export interface ContentBlob {
 export interface ImageService {
   /** Reads the stored images and removes what an earlier process left incomplete. */
   start(): Promise<void>
+  /** Describes quarantined records and failed cleanups. */
+  warnings(): readonly string[]
   stop(): Promise<void>
 
   /**

@@ -15,6 +15,7 @@ import type {
   ManifestSummary,
   OciPlatform,
 } from '../../shared/api-types/images.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
@@ -132,13 +133,20 @@ export class Images implements ImageService {
     this.#started = true
     await this.#store.start()
     this.#snapshots.start()
+    // After a power cut, an image that leaves the quarantine may lack layers.
+    this.#store.records.onLoaded = () => this.#unpacking.kick()
     // eslint-disable-next-line essaim/no-discarded-errors -- the loop retries, and logs its errors
     await this.#store.repair().catch(() => this.#unpacking.kick())
-    await this.#store.collect()
+    await bestEffort('delete unused layers and blobs', () => this.#store.collect())
+  }
+
+  warnings(): readonly string[] {
+    return this.#store.listRetries().flatMap((retries) => retries.warnings())
   }
 
   async stop(): Promise<void> {
     if (!this.#started) return
+    for (const retries of this.#store.listRetries()) retries.stop()
     this.#started = false
     await Promise.all([this.#repair.stop(), this.#unpacking.stop()])
     await this.#transfers.stop()

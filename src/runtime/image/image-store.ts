@@ -1,16 +1,12 @@
 /** Combines content, layers and records. Adds an image in one step, finds images, and deletes unused data. */
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import {
-  dataLoss,
-  EssaimError,
-  messageOf,
-  notFound,
-  systemErrorCode,
-  unlessMalformed,
-} from '../../shared/base/errors.ts'
-import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { dataLoss, hasClass, messageOf, notFound, unlessMalformed } from '../../shared/base/errors.ts'
+import type { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { quarantined } from '../../shared/base/quarantine.ts'
+import type { RetryList } from '../../shared/base/retry-list.ts'
 import { computeChains } from '../layers/chain.ts'
 import type { LayerStore } from '../layers/layer-store.ts'
 import type { Snapshots } from '../layers/snapshots.ts'
@@ -65,15 +61,18 @@ export class ImageStore {
   readonly records: ImageRecords
   readonly clock: Clock
   /** Runs changes of records and names one after the other. */
-  readonly changes = new SerialQueue()
+  readonly changes: SerialQueue
   readonly #snapshots: () => Snapshots
   readonly #logger: Logger
   readonly #chainPins = new Map<string, number>()
+  /** Protects the data of each quarantined image, by its id. */
+  readonly #quarantineLeases = new Map<string, Lease>()
 
   constructor(options: ImageStoreOptions) {
     this.content = options.content
     this.layers = options.layers
     this.records = options.records
+    this.changes = options.records.changes
     this.clock = options.clock
     this.#snapshots = options.snapshots
     this.#logger = options.logger
@@ -83,6 +82,31 @@ export class ImageStore {
     await this.content.start()
     this.layers.start()
     await this.records.start()
+    for (const id of this.records.quarantinedImages.keys()) await this.#protect(id)
+  }
+
+  /** Only the record names an image's blobs, so all present ones stay. Its config names its layers. */
+  async #protect(id: string): Promise<void> {
+    const lease = this.lease()
+    this.#quarantineLeases.set(id, lease)
+    for (const digest of await this.content.list()) lease.blob(digest)
+    let chainIds = this.layers.listAll()
+    await bestEffort('read the config of a quarantined image', async () => {
+      chainIds = computeChains(readImageDocument(await this.content.read(id)).rootfs.diff_ids)
+    })
+    for (const chainId of chainIds) lease.chain(chainId)
+  }
+
+  /** Returns the work that is retried for images, layers and root file systems. */
+  listRetries(): readonly RetryList[] {
+    const { records, layers } = this
+    return [
+      records.quarantinedImages,
+      records.quarantinedNames,
+      layers.quarantine,
+      layers.deletionRetries,
+      this.#snapshots().quarantine,
+    ]
   }
 
   /**
@@ -92,17 +116,17 @@ export class ImageStore {
    * @throws the last other error, such as `no-space`. These images stay, and a later call can repair them.
    */
   async repair(signal?: AbortSignal): Promise<void> {
-    const isLost = (chainId: string): boolean => !this.layers.get(chainId) && !this.layers.isPacked(chainId)
+    const isLost = (chainId: string): boolean => this.layers.isMissing(chainId) && !this.layers.isPacked(chainId)
     const incomplete = [...this.records.images()].filter(({ chainIds }) => chainIds.some(isLost))
     // Wait until the old copies of the layers are deleted, because they still use disk space.
     if (incomplete.length > 0) await this.layers.deletions()
     const failures: unknown[] = []
     for (const image of incomplete) {
       try {
-        for (const chainId of image.chainIds.filter(isLost)) await this.#unpackLayer(image, chainId, signal)
+        for (const chainId of image.chainIds.filter(isLost))
+          if (!(await this.#unpackOrDrop(image, chainId, signal))) break
       } catch (error) {
-        if (isDamage(error)) await this.changes.run(() => this.#drop(image.id, error))
-        else failures.push(error)
+        failures.push(error)
       }
     }
     if (failures.length > 0) throw failures.at(-1)
@@ -145,18 +169,23 @@ export class ImageStore {
     for (const chainId of chainIds) lease.chain(chainId)
     for (const chainId of chainIds.filter((id) => this.layers.isPacked(id))) {
       for (const image of [...this.records.images()].filter((each) => each.chainIds.includes(chainId)))
-        if (this.layers.isPacked(chainId)) await this.#unpackOrDrop(image, chainId, signal)
+        if (this.layers.isPacked(chainId) && !(await this.#unpackOrDrop(image, chainId, signal))) await this.collect()
       this.layers.need(chainId)
     }
   }
 
-  async #unpackOrDrop(image: StoredImage, chainId: string, signal: AbortSignal | undefined): Promise<void> {
+  /** Returns false if the image was removed, because the layer's blob is missing or corrupt. */
+  async #unpackOrDrop(image: StoredImage, chainId: string, signal: AbortSignal | undefined): Promise<boolean> {
     try {
       await this.#unpackLayer(image, chainId, signal)
+      return true
     } catch (error) {
-      if (!isDamage(error)) throw error
+      if (!hasClass(error, 'data-loss', 'invalid-argument')) throw error
+      // tar reports a failed system call like a corrupt archive. Only the digest tells them apart.
+      const blob = this.findBlob(image, chainId)
+      if (blob !== undefined && (await this.content.verify(blob.digest))) throw error
       await this.changes.run(() => this.#drop(image.id, error))
-      await this.collect()
+      return false
     }
   }
 
@@ -230,11 +259,14 @@ export class ImageStore {
     })
   }
 
-  /** @throws not-found `no-such-image` */
+  /** @throws not-found `no-such-image`; failed-precondition `record-quarantined` */
   need(reference: string): StoredImage {
     const image = this.find(reference)
-    if (image === undefined) throw noSuchImage(reference)
-    return image
+    if (image !== undefined) return image
+    // After "not found", clients pull whatever a registry has under this tag.
+    const name = unlessMalformed(() => withDefaultTag(parseReference(reference)))
+    const isReserved = name !== undefined && name.digest === undefined && this.records.isReserved(referenceKey(name))
+    throw isReserved ? quarantined(`image ${reference}`) : noSuchImage(reference)
   }
 
   /**
@@ -288,6 +320,7 @@ export class ImageStore {
    * @returns the chain ids of the deleted layers
    */
   async collect(): Promise<{ readonly chains: readonly string[] }> {
+    for (const [id, lease] of this.#quarantineLeases) if (!this.records.quarantinedImages.has(id)) lease.release()
     const chains = this.listBusyChains()
     const blobs = new Set<string>()
     for (const image of this.records.images()) {
@@ -315,12 +348,6 @@ export class ImageStore {
   sizeOf(image: StoredImage): number {
     return image.chainIds.reduce((sum, chainId) => sum + this.layers.sizeOf(chainId), 0)
   }
-}
-
-/** Returns whether an error of unpacking means that the blob is missing, damaged or unreadable. */
-function isDamage(error: unknown): boolean {
-  if (error instanceof EssaimError) return error.class === 'data-loss' || error.class === 'invalid-argument'
-  return systemErrorCode(error) === 'EIO'
 }
 
 /** Returns the digests of a form's blobs, except the config. */

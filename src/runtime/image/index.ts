@@ -59,10 +59,11 @@ export function createImages(options: ImageOptions): {
   checkRegistryOptions(registry)
   const content = new ContentStore(dataRoot)
   const layers = new LayerStore({ dataRoot, logger, clock })
-  const records = new ImageRecords({ dataRoot, content, logger })
+  const records = new ImageRecords({ dataRoot, content, clock, logger })
   const store: ImageStore = new ImageStore({ content, layers, records, snapshots: () => snapshots, clock, logger })
   const snapshots = new Snapshots({
     layers,
+    clock,
     logger,
     chainsOfImage: (imageId) => store.need(imageId).chainIds,
     unpack: (chainIds) => store.unpackPacked(chainIds),

@@ -5,17 +5,22 @@
  *     <data-root>/image/references/<hash of name>.json  the image of a name
  *
  * There is no index that could be damaged: the start reads all files. It deletes references to missing images, and
- * records whose config is missing.
+ * records whose config is lost. Corrupt and unreadable files are quarantined.
  */
 import { createHash } from 'node:crypto'
-import { mkdir, readFile, readdir, unlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { mkdir, readdir, unlink } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import type { OciDescriptor } from '../../shared/api-types/images.ts'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
-import { messageOf } from '../../shared/base/errors.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { ignoreClass } from '../../shared/base/errors.ts'
+import { shortId } from '../../shared/base/ids.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { computeChains, digestHex } from '../layers/chain.ts'
 import { UNFINISHED, removeDurably, writeDurably } from '../../shared/base/durable-file.ts'
+import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
+import { readRecordAsync } from '../../shared/base/read-state.ts'
 import type { ContentStore } from './content-store.ts'
 import { readImageDocument, type ImageDocument } from './manifest.ts'
 import { parseReference, referenceKey, type ImageReference } from './reference.ts'
@@ -85,6 +90,18 @@ const MOST_FORMS = 8
 const MOST_REPOSITORIES = 16
 
 export class ImageRecords {
+  /** By image id. */
+  readonly quarantinedImages: RecordQuarantine
+  /** By the path of the reference. */
+  readonly quarantinedNames: RecordQuarantine
+  /** Runs changes of records and names one after the other. */
+  readonly changes = new SerialQueue()
+  /** Is called when the record of an image was read. */
+  onLoaded: (() => void) | undefined
+  /** The references of quarantined images, by key. */
+  readonly #reserved = new Map<string, StoredReference>()
+  /** The images of earlier processes, except those that only tasks have used. */
+  readonly #loadedIds = new Set<string>()
   readonly #records: string
   readonly #references: string
   readonly #content: ContentStore
@@ -94,7 +111,14 @@ export class ImageRecords {
   /** Keys of `#names` for each image id. */
   readonly #namesOf = new Map<string, Set<string>>()
 
-  constructor(options: { readonly dataRoot: string; readonly content: ContentStore; readonly logger: Logger }) {
+  constructor(options: {
+    readonly dataRoot: string
+    readonly content: ContentStore
+    readonly clock: Clock
+    readonly logger: Logger
+  }) {
+    this.quarantinedImages = new RecordQuarantine(options)
+    this.quarantinedNames = new RecordQuarantine(options)
     this.#records = join(options.dataRoot, 'image', 'records')
     this.#references = join(options.dataRoot, 'image', 'references')
     this.#content = options.content
@@ -104,8 +128,27 @@ export class ImageRecords {
   async start(): Promise<void> {
     await mkdir(this.#records, { recursive: true, mode: 0o700 })
     await mkdir(this.#references, { recursive: true, mode: 0o700 })
-    for (const name of await readNames(this.#records)) await this.#readRecord(name)
-    for (const name of await readNames(this.#references)) await this.#readReference(name)
+    for (const file of await readNames(this.#records)) {
+      const id = `sha256:${basename(file, '.json')}`
+      const path = join(this.#records, file)
+      const subject = { name: `image ${shortId(file)}`, path, fix: 'pull or load the image again, or delete that file' }
+      await this.quarantinedImages.loadAsync(id, subject, () => this.changes.run(() => this.#readImage(id, path)))
+    }
+    for (const file of await readNames(this.#references)) {
+      const path = join(this.#references, file)
+      const subject = { name: 'the name of an image', path, fix: 'tag the image again, or delete that file' }
+      await this.quarantinedNames.loadAsync(path, subject, () => this.changes.run(() => this.#readReference(path)))
+    }
+  }
+
+  /** Returns whether the name, or the image that it points to, is quarantined. */
+  isReserved(key: string): boolean {
+    return this.#reserved.has(key) || this.quarantinedNames.has(this.#namePath(key))
+  }
+
+  /** Returns whether `namesOf` may lack a name of this image. Only a user may then delete the image. */
+  mayHaveUnknownName(id: string): boolean {
+    return this.quarantinedNames.keys().length > 0 && this.#loadedIds.has(id)
   }
 
   image(id: string): StoredImage | undefined {
@@ -135,10 +178,13 @@ export class ImageRecords {
     const known = this.#images.get(record.id)
     const merged = known === undefined ? record : { ...known, ...mergedForms(known, record) }
     const { id, forms, parent, lastTagMs, ofTasks = false, stepKey = '' } = merged
-    const written = { id, forms, parent, lastTagMs, ofTasks, stepKey }
+    // A quarantined record may say that a user needs the image.
+    const written = { id, forms, parent, lastTagMs, ofTasks: ofTasks && !this.quarantinedImages.has(id), stepKey }
     await writeDurably(this.#recordPath(id), checkedJson(written))
     const stored = { ...written, document, chainIds: computeChains(document.rootfs.diff_ids) }
     this.#images.set(id, stored)
+    this.quarantinedImages.delete(id)
+    await this.#releaseNames(id)
     return stored
   }
 
@@ -172,6 +218,8 @@ export class ImageRecords {
     const before = this.#names.get(key)
     if (before?.imageId === imageId && before.target === target) return undefined
     await writeDurably(this.#namePath(key), checkedJson({ key, imageId, target }))
+    this.quarantinedNames.delete(this.#namePath(key))
+    this.#reserved.delete(key)
     this.#forget(key)
     this.#remember(key, { reference, imageId, target })
     return before?.imageId === imageId ? undefined : before?.imageId
@@ -199,34 +247,46 @@ export class ImageRecords {
     if (keys?.size === 0) this.#namesOf.delete(stored.imageId)
   }
 
-  async #readRecord(name: string): Promise<void> {
-    const path = join(this.#records, name)
-    try {
-      const record = parseCheckedJson(await readFile(path, 'utf8')) as ImageRecord
-      if (`${digestHex(record.id)}.json` !== name || record.forms.length === 0)
-        throw new Error('the record does not match its file name')
-      const document = readImageDocument(await this.#content.read(record.id))
-      this.#images.set(record.id, { ...record, document, chainIds: computeChains(document.rootfs.diff_ids) })
-    } catch (error) {
-      this.#logger.warn({ record: name, error: messageOf(error) }, 'removing a damaged image record')
+  async #readImage(id: string, path: string): Promise<void> {
+    const record = requireIntact(await readRecordAsync(path, (text) => parseImageRecord(text, id)))
+    const config = record && (await this.#content.read(id).catch(ignoreClass('not-found', 'data-loss')))
+    if (record && config) {
+      const document = readImageDocument(config)
+      this.#images.set(id, { ...record, document, chainIds: computeChains(document.rootfs.diff_ids) })
+      if (record.ofTasks !== true) this.#loadedIds.add(id)
+      this.onLoaded?.()
+    } else if (record) {
+      this.#logger.warn({ image: id }, 'removing an image whose config is missing or corrupt')
       await unlink(path)
+    }
+    await this.#releaseNames(id)
+  }
+
+  async #readReference(path: string): Promise<void> {
+    const stored = requireIntact(await readRecordAsync(path, parseStoredReference))
+    if (stored === undefined) return
+    const isWaiting = this.quarantinedImages.has(stored.imageId) && !this.#images.has(stored.imageId)
+    if (isWaiting) this.#reserved.set(referenceKey(stored.reference), stored)
+    else await this.#adoptName(stored)
+  }
+
+  /** Ends the reservation of an image's names, once it is known whether the image exists. */
+  async #releaseNames(imageId: string): Promise<void> {
+    for (const [key, stored] of this.#reserved) {
+      if (stored.imageId !== imageId) continue
+      await this.#adoptName(stored)
+      this.#reserved.delete(key)
     }
   }
 
-  async #readReference(name: string): Promise<void> {
-    const path = join(this.#references, name)
-    try {
-      const { key, imageId, target } = parseCheckedJson(await readFile(path, 'utf8')) as {
-        key: string
-        imageId: string
-        target: string
-      }
-      if (!this.#images.has(imageId)) throw new Error(`image ${imageId} is gone`)
-      this.#remember(key, { reference: parseReference(key), imageId, target })
-    } catch (error) {
-      this.#logger.warn({ reference: name, error: messageOf(error) }, 'removing a damaged or dangling image reference')
-      await unlink(path)
+  async #adoptName(stored: StoredReference): Promise<void> {
+    const key = referenceKey(stored.reference)
+    if (this.#images.has(stored.imageId)) {
+      this.#remember(key, stored)
+      return
     }
+    this.#logger.warn({ reference: key }, 'removing the name of an image that is gone')
+    await removeDurably(this.#namePath(key))
   }
 
   #recordPath(id: string): string {
@@ -236,6 +296,16 @@ export class ImageRecords {
   #namePath(key: string): string {
     return join(this.#references, `${createHash('sha256').update(key).digest('hex')}.json`)
   }
+}
+
+function parseImageRecord(text: string, id: string): ImageRecord | undefined {
+  const record = parseCheckedJson(text) as ImageRecord
+  return record.id === id && record.forms.length > 0 ? record : undefined
+}
+
+function parseStoredReference(text: string): StoredReference {
+  const { key, imageId, target } = parseCheckedJson(text) as Record<'key' | 'imageId' | 'target', string>
+  return { reference: parseReference(key), imageId, target }
 }
 
 function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 'id'> {

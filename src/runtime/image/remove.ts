@@ -125,6 +125,7 @@ class Removal {
 
   /** Deletes an image. With `quiet`, an image that must not be deleted is kept without an error. */
   async #delete(image: StoredImage, force: boolean, quiet: boolean): Promise<void> {
+    if (quiet && this.#store.records.mayHaveUnknownName(image.id)) return
     try {
       this.#check(image, force, true)
     } catch (error) {
@@ -199,6 +200,7 @@ export async function pruneImages(
   const keptIds = new Set(kept.flatMap((reference) => store.find(reference)?.id ?? []))
   for (const image of [...store.records.images()]) {
     if (store.records.image(image.id) === undefined || keptIds.has(image.id)) continue
+    if (danglingOnly && store.records.mayHaveUnknownName(image.id)) continue
     if (!labelsMatch(filters, image.document.config?.Labels)) continue
     if (until !== undefined && createdMs(image) >= until) continue
     const names = store.records.namesOf(image.id)

@@ -75,6 +75,7 @@ export class OldImages implements SpareImages {
 
   /** Returns false for an image that a user has built, pulled, loaded or tagged on this node. */
   #isOfCluster({ id, ofTasks }: StoredImage): boolean {
+    if (this.#parts.store.records.mayHaveUnknownName(id)) return false
     const names = this.#parts.store.records.namesOf(id).map(familiarString)
     return ofTasks === true || (names.length > 0 && names.every((name) => name.startsWith(BUILT_PREFIX)))
   }

@@ -24,7 +24,10 @@ function stepsOf(store: ImageStore): readonly StoredImage[] {
   const parents = new Set([...store.records.images()].map(({ parent }) => parent))
   return [...store.records.images()].filter(
     ({ id, document }) =>
-      parents.has(id) && store.records.namesOf(id).length === 0 && document.history?.at(-1)?.created_by !== undefined,
+      parents.has(id) &&
+      !store.records.mayHaveUnknownName(id) &&
+      store.records.namesOf(id).length === 0 &&
+      document.history?.at(-1)?.created_by !== undefined,
   )
 }
 

@@ -14,7 +14,6 @@
  */
 import {
   mkdirSync,
-  readFileSync,
   readdirSync,
   readlinkSync,
   statfsSync,
@@ -27,11 +26,14 @@ import { chmod, mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { dataLoss, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
-import { newLocalId } from '../../shared/base/ids.ts'
+import { dataLoss, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { newLocalId, shortId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { currentBootId } from '../../shared/base/process-identity.ts'
+import { RecordQuarantine, quarantined } from '../../shared/base/quarantine.ts'
 import { pathExists, readRecord } from '../../shared/base/read-state.ts'
+import { RetryList } from '../../shared/base/retry-list.ts'
 import type { Readable } from 'node:stream'
 import { deleteTree } from '../tree/index.ts'
 import { computeChain, digestHex } from './chain.ts'
@@ -81,6 +83,9 @@ const REPLACED = 'replaced-'
 const BTRFS_MAGIC = 0x9123683e
 
 export class LayerStore {
+  /** By chain id. A corrupt record is not quarantined, because its layer can be unpacked again. */
+  readonly quarantine: RecordQuarantine
+  readonly deletionRetries: RetryList
   readonly #root: string
   readonly #logger: Logger
   readonly #bootId: string
@@ -102,10 +107,12 @@ export class LayerStore {
     readonly clock: Clock
     readonly bootId?: string
   }) {
+    this.quarantine = new RecordQuarantine(options)
+    this.deletionRetries = new RetryList(options)
     this.#clock = options.clock
     this.#root = join(options.dataRoot, 'overlay2')
     this.#logger = options.logger
-    this.#bootId = options.bootId ?? readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
+    this.#bootId = options.bootId ?? currentBootId()
   }
 
   get root(): string {
@@ -118,10 +125,14 @@ export class LayerStore {
     for (const path of mountPointsBelow(join(this.#root, 'unfinished'))) unmountOverlay(path)
     for (const name of readdirSync(join(this.#root, 'unfinished')))
       this.#deleteInBackground(join(this.#root, 'unfinished', name))
-    for (const name of readdirSync(join(this.#root, 'layers'))) this.#adopt(name)
+    for (const name of readdirSync(join(this.#root, 'layers'))) {
+      const path = join(this.#root, 'layers', name, 'layer.json')
+      const subject = { name: `layer ${shortId(name)}`, path, fix: 'delete that file and restart essaimd' }
+      this.quarantine.load(`sha256:${name}`, subject, () => this.#adopt(name))
+    }
     for (const name of readdirSync(join(this.#root, 'l')))
       if (!this.#links.has(name)) unlinkSync(join(this.#root, 'l', name))
-    for (const layer of this.#layers.values()) this.#makeLink(layer)
+
     for (const name of readdirSync(join(this.#root, 'packed')))
       this.#packed.set(`sha256:${name}`, Number(readlinkSync(join(this.#root, 'packed', name))))
     for (const chainId of this.#layers.keys()) this.forgetPacked(chainId)
@@ -162,7 +173,7 @@ export class LayerStore {
   pack(chainId: string): void {
     const { size } = this.need(chainId)
     // A short link needs no block, so this works on a full disk.
-    symlinkSync(String(size), join(this.#root, 'packed', digestHex(chainId)))
+    unlessErrno(['EEXIST'], () => symlinkSync(String(size), join(this.#root, 'packed', digestHex(chainId))))
     this.#packed.set(chainId, size)
     this.remove(chainId)
   }
@@ -175,8 +186,19 @@ export class LayerStore {
     return this.#layers.get(chainId)
   }
 
-  /** @throws data-loss `layer-missing` */
+  /** Returns whether the layer's files are known not to be on this node. */
+  isMissing(chainId: string): boolean {
+    return !this.#layers.has(chainId) && !this.quarantine.has(chainId)
+  }
+
+  /** Returns the chain ids of all layers, also of packed and quarantined ones. */
+  listAll(): readonly string[] {
+    return [...this.#layers.keys(), ...this.#packed.keys(), ...this.quarantine.keys()]
+  }
+
+  /** @throws data-loss `layer-missing`; failed-precondition `record-quarantined` */
   need(chainId: string): Layer {
+    if (this.quarantine.has(chainId)) throw quarantined(`layer ${chainId}`)
     const layer = this.#layers.get(chainId)
     if (layer === undefined)
       throw dataLoss('layer-missing', `layer ${chainId} is not on this node`, {
@@ -251,10 +273,10 @@ export class LayerStore {
   remove(chainId: string): void {
     const layer = this.#layers.get(chainId)
     if (layer === undefined) return
+    this.moveAway(join(this.#root, 'layers', digestHex(chainId)))
     this.#layers.delete(chainId)
     this.#unsynced.delete(chainId)
     this.#links.delete(layer.link)
-    this.moveAway(join(this.#root, 'layers', digestHex(chainId)))
     unlinkSync(join(this.#root, 'l', layer.link))
   }
 
@@ -277,6 +299,7 @@ export class LayerStore {
 
   /** Moves the folder to its final path, or deletes it when the layer exists already. */
   async #register(scratch: string, unpacked: Omit<Layer, 'link'>): Promise<Layer> {
+    if (this.quarantine.has(unpacked.chainId)) throw quarantined(`layer ${unpacked.chainId}`)
     const present = this.#layers.get(unpacked.chainId)
     if (present !== undefined) {
       this.moveAway(scratch)
@@ -287,8 +310,8 @@ export class LayerStore {
     this.#links.add(layer.link)
     await chmod(scratch, 0o710)
     await writeFile(join(scratch, 'layer.json'), checkedJson(record))
-    renameSync(scratch, join(this.#root, 'layers', digestHex(layer.chainId)))
     this.#makeLink(layer)
+    renameSync(scratch, join(this.#root, 'layers', digestHex(layer.chainId)))
     this.#layers.set(layer.chainId, layer)
     this.forgetPacked(layer.chainId)
     this.#unsynced.set(layer.chainId, record)
@@ -306,6 +329,8 @@ export class LayerStore {
       !pathExists(join(folder, 'diff')) ||
       !(record.synced || record.bootId === this.#bootId)
     ) {
+      // Only the start of the daemon stops the containers that use a lost layer.
+      if (this.quarantine.has(`sha256:${name}`)) throw dataLoss('layer-missing', 'the layer must be unpacked again')
       this.#logger.warn(
         { layer: name },
         'layer was not synced before the machine stopped; it will be unpacked again when needed',
@@ -315,6 +340,7 @@ export class LayerStore {
     }
     for (const entry of readdirSync(folder))
       if (entry.startsWith(REPLACED) && !entry.includes(this.#bootId)) this.moveAway(join(folder, entry))
+    this.#makeLink(record)
     this.#layers.set(record.chainId, record)
     this.#links.add(record.link)
     if (!record.synced) this.#unsynced.set(record.chainId, record)
@@ -369,8 +395,9 @@ export class LayerStore {
   }
 
   #deleteInBackground(path: string): void {
-    const deletion = deleteTree(path).catch((error: unknown) => {
-      this.#logger.warn({ path, error: messageOf(error) }, 'a folder could not be deleted; the next start tries again')
+    const deletion = this.deletionRetries.run(path, {
+      describe: (reason) => `cannot delete ${path}: ${reason}`,
+      work: () => deleteTree(path),
     })
     this.#background.add(deletion)
     void deletion.finally(() => this.#background.delete(deletion))

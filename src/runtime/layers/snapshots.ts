@@ -4,9 +4,12 @@ import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../shared/api-types/containers.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
+import { shortId } from '../../shared/base/ids.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
 import { readRecord } from '../../shared/base/read-state.ts'
 import { freeLater, type Owner } from '../tree/index.ts'
 import { folderTar } from './archive.ts'
@@ -28,6 +31,7 @@ import {
 
 export interface SnapshotOptions {
   readonly layers: LayerStore
+  readonly clock: Clock
   readonly logger: Logger
   /**
    * Returns the chain ids of an image, lowest layer first.
@@ -49,6 +53,10 @@ interface Snapshot extends SnapshotRecord {
 }
 
 export class Snapshots implements SnapshotService {
+  /** By container id. */
+  readonly quarantine: RecordQuarantine
+  /** The layers that a quarantined snapshot may use. */
+  #chainsAtStart: readonly string[] = []
   readonly #layers: LayerStore
   readonly #logger: Logger
   readonly #chainsOfImage: (imageId: string) => readonly string[]
@@ -63,6 +71,7 @@ export class Snapshots implements SnapshotService {
   readonly #initLayers = new Set<string>()
 
   constructor(options: SnapshotOptions) {
+    this.quarantine = new RecordQuarantine(options)
     this.#layers = options.layers
     this.#logger = options.logger
     this.#chainsOfImage = options.chainsOfImage
@@ -76,12 +85,26 @@ export class Snapshots implements SnapshotService {
     spreadSubfolders(this.#folder)
     mkdirSync(this.#initFolder, { recursive: true, mode: 0o710 })
     for (const name of readdirSync(this.#initFolder)) this.#initLayers.add(name)
-    for (const name of readdirSync(this.#folder)) {
-      const record = readSnapshot(join(this.#folder, name, 'snapshot.json'))
-      // A folder without a record stays. Preparing it again writes a new record and keeps the content.
-      if (record !== undefined) this.#snapshots.set(name, this.#snapshot(name, record))
-      if (record?.chainIds.some((chainId) => !this.#layers.get(chainId))) this.#withLostLayers.add(name)
+    this.#chainsAtStart = this.#layers.listAll()
+    for (const id of readdirSync(this.#folder)) {
+      const path = join(this.#folder, id, 'snapshot.json')
+      const subject = {
+        name: `the root file system of container ${shortId(id)}`,
+        path,
+        fix: 'restart or remove the container',
+      }
+      this.quarantine.load(id, subject, () => this.#load(id, path))
     }
+  }
+
+  #load(id: string, path: string): void {
+    if (this.#snapshots.has(id)) return
+    const result = readRecord(path, parseSnapshot)
+    // A directory without a record stays. Preparing it again writes a new record and keeps the content.
+    const record = result.state === 'corrupt' && !this.isMounted(id) ? undefined : requireIntact(result)
+    if (record === undefined) return
+    this.#snapshots.set(id, this.#snapshot(id, record))
+    if (record.chainIds.some((chainId) => this.#layers.isMissing(chainId))) this.#withLostLayers.add(id)
   }
 
   hasLostLayers(containerId: string): boolean {
@@ -91,13 +114,15 @@ export class Snapshots implements SnapshotService {
   /** Yields the chain ids of all layers that containers use. */
   *usedChains(): IterableIterator<string> {
     for (const snapshot of this.#snapshots.values()) yield* snapshot.chainIds
+    if (this.quarantine.keys().length > 0) yield* this.#chainsAtStart
   }
 
   /** Deletes the init layer of a deleted topmost layer. */
   dropInitLayer(chainId: string): void {
     const name = digestHex(chainId)
-    if (!this.#initLayers.delete(name)) return
+    if (!this.#initLayers.has(name)) return
     this.#layers.moveAway(join(this.#initFolder, name))
+    this.#initLayers.delete(name)
   }
 
   async prepareRootfs(containerId: string, imageId: string): Promise<Rootfs> {
@@ -184,8 +209,8 @@ export class Snapshots implements SnapshotService {
   }
 
   async unmountRootfs(containerId: string): Promise<void> {
-    const merged = this.find(containerId)?.merged
-    if (merged !== undefined && isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
+    const merged = join(this.#folder, containerId, 'merged')
+    if (isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
   }
 
   async sync(): Promise<void> {
@@ -193,8 +218,7 @@ export class Snapshots implements SnapshotService {
   }
 
   isMounted(containerId: string): boolean {
-    const snapshot = this.#snapshots.get(containerId)
-    return snapshot !== undefined && isMountPoint(snapshot.rootfs.merged)
+    return isMountPoint(join(this.#folder, containerId, 'merged'))
   }
 
   async writableSize(containerId: string): Promise<number> {
@@ -294,6 +318,8 @@ export class Snapshots implements SnapshotService {
     if (this.#initLayers.has(name)) return
     const scratch = join(this.#layers.root, 'unfinished', `init-${name}`)
     const paths = { upperDir: join(scratch, 'diff'), workDir: join(scratch, 'work'), merged: join(scratch, 'merged') }
+    // An earlier attempt may have failed to unmount it.
+    unmountOverlay(paths.merged)
     this.#layers.moveAway(scratch)
     mkdirSync(join(scratch, 'empty'), { recursive: true })
     makeFolders(paths)
@@ -358,10 +384,8 @@ function makeFolders(paths: { readonly upperDir: string; readonly workDir: strin
   }
 }
 
-function readSnapshot(path: string): SnapshotRecord | undefined {
-  return readRecord(path, (text) => {
-    const record = JSON.parse(text) as Partial<SnapshotRecord>
-    const whole = typeof record.imageId === 'string' && Array.isArray(record.chainIds)
-    return whole ? (record as SnapshotRecord) : undefined
-  }).value
+function parseSnapshot(text: string): SnapshotRecord | undefined {
+  const record = JSON.parse(text) as Partial<SnapshotRecord>
+  const whole = typeof record.imageId === 'string' && Array.isArray(record.chainIds)
+  return whole ? (record as SnapshotRecord) : undefined
 }

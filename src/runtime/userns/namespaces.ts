@@ -1,7 +1,7 @@
 /** Keeps the user namespaces of a node: one for each stack that asks for it, and the one of `--userns-remap`. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { failedPrecondition, messageOf, unlessErrno } from '../../shared/base/errors.ts'
+import { failedPrecondition, messageOf, throwIfTransient, unlessErrno } from '../../shared/base/errors.ts'
 import { detachMount } from '../container/index.ts'
 import { prepareMountFolders, removeReachableRoot } from './mounts.ts'
 import { probeRemapping } from './probe.ts'
@@ -71,6 +71,7 @@ export class UserNamespaces {
       opened.defer(() => remapping.close())
       this.#hiddenSysctls = (await probeRemapping(remapping, this.#options)).hiddenSysctls
     } catch (error) {
+      throwIfTransient(error)
       this.#problem = messageOf(error).replace(/\.?\n[^]*/, '')
     }
   }

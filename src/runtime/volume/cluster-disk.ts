@@ -3,6 +3,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
+import { quarantined } from '../../shared/base/quarantine.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { surveyFolder, type FolderSurvey } from './changed-files.ts'
 import type {
@@ -103,6 +104,10 @@ class FolderDisk implements ClusterDisk {
     return [...this.#folders.shelf('@removed').keys()].filter((dataId) => !this.#table.forgotten.has(dataId))
   }
 
+  isQuarantined(nameOrDataId: string): boolean {
+    return this.#folders.isQuarantined(nameOrDataId)
+  }
+
   async forgetRemoved(dataId: string): Promise<void> {
     if (isRecoverable(this.#shelved('@removed', dataId))) this.#table.forgotten.add(dataId)
     else await this.#delete('@removed', dataId)
@@ -198,6 +203,7 @@ class FolderDisk implements ClusterDisk {
 
   /** The cluster replaces only volumes that it knows. After its commit, it is too late to say so. */
   #requireInstallable(name: string): void {
+    if (this.isQuarantined(name)) throw quarantined(`volume ${name}`)
     const other = this.#table.get(name)
     if (other?.isStored === true && !this.#table.isTracked(other)) throw nameTaken(name)
   }
@@ -206,6 +212,7 @@ class FolderDisk implements ClusterDisk {
     const record = this.#shelved('@staged', dataId)
     const { name } = record
     await this.#table.changes.run(name, async () => {
+      if (this.isQuarantined(name)) throw quarantined(`volume ${name}`)
       if (this.#table.get(name)?.isStored === true) throw nameTaken(name)
       const folder = this.#folders.folderOf(record)
       await this.#folders.setAside(folder)

@@ -65,6 +65,10 @@ export interface VolumePlugins {
 
 export interface VolumeService {
   start(): Promise<void>
+  /** Describes quarantined records and failed cleanups. */
+  warnings(): readonly string[]
+  /** Records that a container of an earlier process has the volume mounted. Unlike `mount`, this cannot fail. */
+  noteMounted(name: string, containerId: string): void
   stop(): Promise<void>
 
   /**
@@ -195,6 +199,8 @@ export interface ClusterDisk {
   advance(name: string, fingerprint: number): Promise<void>
   /** Returns the data ids of volumes that users have removed, until they are forgotten. */
   removed(): readonly string[]
+  /** Returns whether the record of a volume, or of staged or removed data, cannot be read. It is then in no list. */
+  isQuarantined(nameOrDataId: string): boolean
   forgetRemoved(dataId: string): Promise<void>
   /** Sets the volumes that services need. `prune` leaves their names alone, and `remove` their data. This is not stored. */
   protect(volumes: readonly Pick<DiskVolume, 'name' | 'dataId'>[]): void

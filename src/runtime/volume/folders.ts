@@ -15,10 +15,13 @@ import { mkdir, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import { syncFolder, writeDurably } from '../../shared/base/durable-file.ts'
-import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
+import { isObject, isText } from '../../shared/base/json-shape.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
 import { listIfPresent, pathExists, readRecord } from '../../shared/base/read-state.ts'
+import { RetryList } from '../../shared/base/retry-list.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { mountPointsBelow } from '../layers/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
@@ -70,7 +73,13 @@ export type Shelf = '@staged' | '@retired' | '@removed' | '@points'
 /** Returns the id of a volume's data, which the cluster stores as `Volume.secret_hash`; '' without a secret. */
 export const dataIdOf = ({ secret }: VolumeRecord): string => (secret === undefined ? '' : hash('sha256', secret))
 
+const toPluginFolder = (name: string): string => `_${hash('sha256', name)}`
+const recordPathOf = (folder: string): string => join(folder, 'volume.json')
+
 export class VolumeFolders {
+  /** By the name of the directory, which is the data id on a shelf. */
+  readonly quarantine: RecordQuarantine
+  readonly deletionRetries: RetryList
   readonly #root: string
   readonly #clock: Clock
   readonly #logger: Logger
@@ -87,23 +96,40 @@ export class VolumeFolders {
     readonly clock: Clock
     readonly logger: Logger
   }) {
+    this.quarantine = new RecordQuarantine({ clock, logger })
+    this.deletionRetries = new RetryList({ clock, logger })
     this.#clock = clock
     this.#root = join(dataRoot, 'volumes')
     this.#logger = logger
   }
 
-  *load(): Generator<PlacedRecord> {
+  /** Calls `adopt` for each volume: now, or when it leaves the quarantine. */
+  load(adopt: (record: PlacedRecord) => void): void {
     mkdirSync(this.#root, { recursive: true, mode: 0o701 })
     for (const name of readdirSync(this.#root)) {
       const folder = join(this.#root, name)
-      const record = name.startsWith('.') ? undefined : readVolume(folder)
-      if (record && this.folderOf(record) === folder) yield record
-      else if (record?.renamedTo === name) yield { ...record, name, lock: undefined, renamedTo: undefined }
-      // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
-      // may have restored it by hand. It becomes a volume when a volume with this name is created.
-      else if (name.startsWith('.')) this.#deleteInBackground(folder)
-      else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
+      // A name with a leading dot is a removed volume.
+      if (name.startsWith('.')) this.#deleteInBackground(folder)
+      else if (!name.startsWith('@')) this.#loadVolume(name, adopt)
     }
+  }
+
+  #loadVolume(name: string, adopt: (record: PlacedRecord) => void): void {
+    const folder = join(this.#root, name)
+    const fix = 'delete only that file and create the volume again with its options'
+    this.quarantine.load(name, { name: `volume ${name}`, path: recordPathOf(folder), fix }, () => {
+      const record = readVolume(folder)
+      if (record && this.folderOf(record) === folder) adopt(record)
+      else if (record?.renamedTo === name) adopt({ ...record, name, lock: undefined, renamedTo: undefined })
+      // A directory with data but without a record belongs to the user, who may have restored it by hand. It becomes a
+      // volume when a volume with this name is created.
+      else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
+    })
+  }
+
+  /** See `ClusterDisk.isQuarantined`. */
+  isQuarantined(nameOrDataId: string): boolean {
+    return this.quarantine.keys().some((key) => key === nameOrDataId || key === toPluginFolder(nameOrDataId))
   }
 
   /** Resolves when the space of all deleted folders is free. */
@@ -112,28 +138,34 @@ export class VolumeFolders {
   }
 
   folderOf({ name, external }: VolumeRecord): string {
-    return join(this.#root, external ? `_${hash('sha256', name)}` : name)
+    return join(this.#root, external ? toPluginFolder(name) : name)
   }
 
   /** Returns the records on a shelf by their data ids. Whoever changes the shelf updates this map. */
   shelf(shelf: Shelf): Map<string, PlacedRecord> {
-    const records =
-      this.#shelves.get(shelf) ?? new Map(this.#loadShelf(shelf).map((record) => [dataIdOf(record), record]))
+    const records = this.#shelves.get(shelf) ?? this.#loadShelf(shelf)
     this.#shelves.set(shelf, records)
     return records
   }
 
   /** Also deletes what a crash during `make` has left. */
-  *#loadShelf(shelf: Shelf): Generator<PlacedRecord> {
-    const root = join(this.#root, shelf)
-    for (const name of listIfPresent(root)) {
-      const folder = join(root, name)
-      const data = join(root, name, '_data')
-      const record = readVolume(folder)
-      if (record) yield record
-      else if (!pathExists(data) || readdirSync(data).length === 0) this.#deleteInBackground(folder)
-      else this.#logger.warn({ folder }, 'ignoring a volume folder without a record')
+  #loadShelf(shelf: Shelf): Map<string, PlacedRecord> {
+    const records = new Map<string, PlacedRecord>()
+    for (const name of listIfPresent(join(this.#root, shelf))) {
+      const folder = join(this.#root, shelf, name)
+      const subject = {
+        name: 'a copy of a volume',
+        path: recordPathOf(folder),
+        fix: 'delete its directory and lose that copy',
+      }
+      this.quarantine.load(name, subject, () => {
+        const record = readVolume(folder)
+        if (record) records.set(dataIdOf(record), record)
+        else if (listIfPresent(join(folder, '_data')).length === 0) this.#deleteInBackground(folder)
+        else this.#logger.warn({ folder }, 'ignoring a volume folder without a record')
+      })
     }
+    return records
   }
 
   folderOn(shelf: Shelf, record: VolumeRecord): string {
@@ -151,7 +183,7 @@ export class VolumeFolders {
   }
 
   write({ folder, ...record }: PlacedRecord): Promise<void> {
-    return writeDurably(join(folder, 'volume.json'), JSON.stringify(record))
+    return writeDurably(recordPathOf(folder), JSON.stringify(record))
   }
 
   /** Moves a volume in one durable step. Fails if `target` has any content. */
@@ -162,7 +194,7 @@ export class VolumeFolders {
     await Promise.all([syncFolder(dirname(folder)), syncFolder(dirname(target))])
   }
 
-  /** Frees the name of a folder that is no volume, because its record is missing or damaged. Its data is kept. */
+  /** Frees the name of a folder that is no volume, because its record is missing. Its data is kept. */
   async setAside(folder: string): Promise<void> {
     if (!pathExists(folder)) return
     const keptAs = `${folder.slice(0, this.#root.length + LONGEST_NAME - 16)}.found-${newLocalId().slice(0, 8)}`
@@ -179,11 +211,9 @@ export class VolumeFolders {
   }
 
   #deleteInBackground(path: string): void {
-    const deletion = deleteTree(path).catch((error: unknown) => {
-      this.#logger.warn(
-        { path, error: messageOf(error) },
-        'a removed volume could not be deleted; the next start tries again',
-      )
+    const deletion = this.deletionRetries.run(path, {
+      describe: (reason) => `cannot delete ${path}: ${reason}`,
+      work: () => deleteTree(path),
     })
     this.#background.add(deletion)
     void deletion.finally(() => this.#background.delete(deletion))
@@ -218,9 +248,13 @@ export function checkName(name: string): void {
   )
 }
 
+/** Returns undefined if there is no record. @throws data-loss `record-corrupt`; the system's error */
 function readVolume(folder: string): PlacedRecord | undefined {
-  return readRecord(join(folder, 'volume.json'), (text) => {
+  const parse = (text: string): PlacedRecord | undefined => {
     const record = JSON.parse(text) as VolumeRecord
-    return typeof record.name === 'string' ? { ...record, folder } : undefined
-  }).value
+    const isWhole =
+      isText(record.name) && isObject(record.labels) && (record.options === null || isObject(record.options))
+    return isWhole ? { ...record, folder } : undefined
+  }
+  return requireIntact(readRecord(recordPathOf(folder), parse))
 }

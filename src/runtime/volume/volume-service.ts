@@ -12,6 +12,7 @@ import {
 } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { quarantined } from '../../shared/base/quarantine.ts'
 import { adaptOwners, mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'
@@ -27,7 +28,7 @@ import type {
   VolumeService,
 } from './contract.ts'
 import { createLocalDriver, createPluginDriver, mountPointOf, type VolumeDriver } from './driver.ts'
-import { dataIdOf, VolumeFolders, type VolumeRecord } from './folders.ts'
+import { dataIdOf, type PlacedRecord, VolumeFolders, type VolumeRecord } from './folders.ts'
 import { KeptDisk } from './kept-disk.ts'
 import { isHeld } from './plugin-mounts.ts'
 import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, type VolumeState } from './table.ts'
@@ -38,6 +39,8 @@ const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 const PRUNE_FILTERS = ['label', 'label!', 'all']
 /** A script removes a volume right after its service. The node may hear of that a moment later. */
 const RELEASE_WAIT = { tries: 20, pauseMs: 100 }
+
+type VolumeUses = Pick<VolumeState, 'referrers' | 'users'>
 
 export interface VolumeOptions {
   readonly dataRoot: string
@@ -55,6 +58,10 @@ export class Volumes implements VolumeService {
   readonly #logger: Logger
   readonly #drivers: Map<string, VolumeDriver>
   readonly #volumes: VolumeTable
+  /** The containers of quarantined volumes, by name. Such a volume must not look unused when it returns. */
+  readonly #quarantinedUses = new Map<string, VolumeUses>()
+  /** The volumes whose last unmount has failed. `releaseUnused` retries those of plugins. */
+  readonly #unreleased = new Set<string>()
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 
   constructor(options: VolumeOptions) {
@@ -80,11 +87,24 @@ export class Volumes implements VolumeService {
   }
 
   async start(): Promise<void> {
-    for (const record of this.#folders.load())
-      if (!this.exists(record.name)) this.#volumes.set(record.name, toState(record, true))
+    this.#folders.load((record) => {
+      if (this.#volumes.get(record.name)?.isStored !== true) this.#adopt(record)
+      this.#volumes.changed(record.name)
+    })
+  }
+
+  #adopt(record: PlacedRecord): void {
+    this.#volumes.set(record.name, { ...toState(record, true), ...this.#quarantinedUses.get(record.name) })
+    this.#quarantinedUses.delete(record.name)
+  }
+
+  warnings(): readonly string[] {
+    return [...this.#folders.quarantine.warnings(), ...this.#folders.deletionRetries.warnings()]
   }
 
   stop(): Promise<void> {
+    this.#folders.quarantine.stop()
+    this.#folders.deletionRetries.stop()
     return this.#folders.settle()
   }
 
@@ -93,6 +113,7 @@ export class Volumes implements VolumeService {
     const options = Object.keys(request.DriverOpts ?? {}).length === 0 ? null : { ...request.DriverOpts }
     const labels = { ...(request.Name ? {} : { [ANONYMOUS_LABEL]: '' }), ...request.Labels }
     return await this.#volumes.changes.run(name, async () => {
+      this.#refuseQuarantined(name)
       const driver = await this.#driverFor(request)
       const stored = this.#volumes.get(name)?.isStored === true ? this.#need(name) : undefined
       if (stored) requireSame(stored, driver, options)
@@ -101,7 +122,7 @@ export class Volumes implements VolumeService {
       if (!stored) {
         const placed = { ...record, folder: this.#folders.folderOf(record) }
         await this.#folders.make(placed)
-        this.#volumes.set(name, toState(placed, true))
+        this.#adopt(placed)
       }
       if (referrer !== undefined) this.refer(name, referrer)
       if (!stored) this.#emit('create', name, { driver })
@@ -147,7 +168,7 @@ export class Volumes implements VolumeService {
   /** Replaces the plugins' earlier answers for these names. Stored volumes stay, because they have labels and users. */
   #updateDiscovered(found: readonly ExternalVolume[], asked: Iterable<string>): void {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
-    for (const external of found.filter(({ name }) => name !== '')) {
+    for (const external of found.filter(({ name }) => name !== '' && !this.#folders.isQuarantined(name))) {
       const { name, driver } = external
       const record = { name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }
       const known = this.#volumes.get(name) ?? toState({ ...record, folder: this.#folders.folderOf(record) }, false)
@@ -208,6 +229,7 @@ export class Volumes implements VolumeService {
     for (let tries = 0; tries < RELEASE_WAIT.tries && this.#isOnlyNeeded(name); tries += 1)
       await sleep(this.#clock, RELEASE_WAIT.pauseMs)
     await this.#volumes.changes.run(name, async () => {
+      this.#refuseQuarantined(name)
       if (!this.exists(name) && options.force) return
       const volume = this.#need(name)
       const { referrers } = volume
@@ -275,17 +297,24 @@ export class Volumes implements VolumeService {
   }
 
   refer(name: string, containerId: string): void {
-    this.#need(name).referrers.add(containerId)
+    const { referrers } = this.#usesIfQuarantined(name) ?? this.#need(name)
+    referrers.add(containerId)
     this.#volumes.changed(name)
   }
 
   unrefer(name: string, containerId: string): void {
+    this.#quarantinedUses.get(name)?.referrers.delete(containerId)
     this.#volumes.get(name)?.referrers.delete(containerId)
     this.#volumes.changed(name)
   }
 
   referrers(name: string): readonly string[] {
     return [...this.#need(name).referrers]
+  }
+
+  noteMounted(name: string, containerId: string): void {
+    const uses = this.#usesIfQuarantined(name) ?? this.#volumes.get(name)
+    uses?.users.add(containerId)
   }
 
   async mount(name: string, containerId: string, findSource?: FindSource): Promise<string> {
@@ -307,11 +336,14 @@ export class Volumes implements VolumeService {
   }
 
   async unmount(name: string, containerId: string): Promise<void> {
+    this.#quarantinedUses.get(name)?.users.delete(containerId)
     const volume = this.#volumes.get(name)
     if (volume === undefined) return
     await this.#volumes.changes.run(name, async () => {
-      if (!volume.users.delete(containerId)) return
+      if (!volume.users.delete(containerId) && !this.#unreleased.has(name)) return
+      if (!volume.external) this.#unreleased.add(name)
       await this.#maybeRelease(volume)
+      this.#unreleased.delete(name)
       this.#emit('unmount', name, { driver: driverOf(volume), container: containerId })
     })
   }
@@ -364,7 +396,19 @@ export class Volumes implements VolumeService {
     return this.#drivers.get(name) ?? createPluginDriver({ plugins: this.#pluginsFor(name), clock, logger }, name)
   }
 
+  #usesIfQuarantined(name: string): VolumeUses | undefined {
+    if (!this.#folders.isQuarantined(name)) return undefined
+    const uses = this.#quarantinedUses.get(name) ?? { referrers: new Set(), users: new Set() }
+    this.#quarantinedUses.set(name, uses)
+    return uses
+  }
+
+  #refuseQuarantined(name: string): void {
+    if (this.#folders.isQuarantined(name)) throw quarantined(`volume ${name}`)
+  }
+
   #need(name: string): VolumeState {
+    this.#refuseQuarantined(name)
     const volume = this.#volumes.get(name)
     if (volume === undefined) throw notFound('no-such-volume', `get ${name}: no such volume`)
     return volume

@@ -167,6 +167,19 @@ export function ignoreFailedRequest(thrown: unknown): undefined {
 /** Returns true for the error of a system call. */
 export const isSystemError = (thrown: unknown): boolean => thrown instanceof Error && 'syscall' in thrown
 
+const TRANSIENT_ERRORS = ['EIO', 'EMFILE', 'ENFILE', 'ENOMEM', 'ENOSPC', 'EAGAIN', 'EINTR']
+
+/**
+ * Throws the error of a probe if it does not show that the machine lacks a feature. Otherwise one failed system call would
+ * turn a protection off until the next restart.
+ */
+export function throwIfTransient(thrown: unknown): void {
+  for (let error = thrown; error instanceof Error; error = 'suppressed' in error ? error.suppressed : error.cause) {
+    const hasNoResult = hasCode(error, 'program-failed') && error.facts['exitCode'] === -1
+    if (hasNoResult || TRANSIENT_ERRORS.includes(systemErrorCode(error) ?? '')) throw thrown
+  }
+}
+
 /** Returns what a parser returns, or undefined if it rejects its input. @throws the error of a system call */
 export function unlessMalformed<T>(parse: () => T): T | undefined {
   try {

@@ -8,6 +8,7 @@ import {
   explainError,
   hasClass,
   hasCode,
+  isSystemError,
   messageOf,
   notFound,
   unavailable,
@@ -73,6 +74,7 @@ export type TaskEngine = Pick<
   | 'list'
   | 'events'
   | 'stats'
+  | 'hasUnknownRun'
 >
 
 export interface ControllerComponents {
@@ -115,6 +117,7 @@ export function containerController(components: ControllerComponents, task: () =
     untilListening: (signal, explain) => controller.untilListening(signal, explain),
     wait: (signal) => controller.wait(signal),
     shutdown: () => controller.shutdown(),
+    stopIfRunning: () => controller.stopIfRunning(),
     remove: () => controller.remove(),
     facts: () => controller.facts(),
     isAlive: () => controller.isAlive(),
@@ -253,7 +256,7 @@ class ContainerController {
   }
 
   async start(signal: AbortSignal, launched?: () => void): Promise<void> {
-    if (await this.#isLost()) throw toExitError(LOST_WITH_NODE)
+    if (await this.#isLost(signal)) throw toExitError(LOST_WITH_NODE)
     const container = await this.#existing()
     const health = this.#watchHealth(container.Id)
     try {
@@ -277,8 +280,19 @@ class ContainerController {
   }
 
   /** Returns true if the container was gone when the daemon started. A power cut can take its record, which is not synced. */
-  async #isLost(): Promise<boolean> {
-    return this.#id === undefined && (await this.#inspectBriefly()) === undefined
+  async #isLost(signal: AbortSignal): Promise<boolean> {
+    return this.#id === undefined && (await this.#findForCertain(signal)) === undefined
+  }
+
+  /** Waits while the task's container may be a quarantined one. If the task ended now, its successor would run beside it. */
+  async #findForCertain(signal?: AbortSignal): Promise<BriefInspect | undefined> {
+    const { engine, clock } = this.#components
+    for (;;) {
+      const isCertain = this.#id !== undefined || !engine.hasUnknownRun()
+      const container = await this.#inspectBriefly()
+      if (container !== undefined || isCertain) return container
+      await sleep(clock, STOP_RETRY_MS, signal)
+    }
   }
 
   async #existing(): Promise<BriefInspect> {
@@ -351,7 +365,7 @@ class ContainerController {
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {
-    if (await this.#isLost()) return LOST_WITH_NODE
+    if (await this.#isLost(signal)) return LOST_WITH_NODE
     const container = await this.#existing()
     // A part of its input or output is lost, so it must not count as a success.
     if (this.#task().oneOff?.isDependency === false && !this.#isCreatedHere) {
@@ -395,8 +409,13 @@ class ContainerController {
     }
   }
 
+  async stopIfRunning(): Promise<void> {
+    const container = await this.#findForCertain()
+    if (container?.State.Running === true) await this.#stop(container.Id)
+  }
+
   async shutdown(): Promise<void> {
-    const container = await this.#inspectBriefly()
+    const container = await this.#findForCertain()
     // Also stop a container that is not running, because a user may be restarting it.
     if (container !== undefined) await this.#stop(container.Id)
   }
@@ -411,7 +430,7 @@ class ContainerController {
         return
       } catch (error) {
         if (hasClass(error, 'not-found', 'not-modified')) return
-        if (!hasCode(error, 'process-unreadable')) throw error
+        if (!hasCode(error, 'process-unreadable') && !isSystemError(error)) throw error
         logger.warn({ taskId: this.#task().id, error: messageOf(error) }, 'cannot stop a task yet')
       }
       await sleep(clock, STOP_RETRY_MS)

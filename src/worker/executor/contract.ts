@@ -55,6 +55,8 @@ export interface TaskController {
    * Sends the stop signal and, after the grace period, kills the task. Does nothing if the task never ran or has ended.
    */
   shutdown(signal: AbortSignal): Promise<void>
+  /** Stops the container of a task that has ended, if an error has left it running. */
+  stopIfRunning?(): Promise<void>
   /** Removes everything of the task. Kills it if it still runs. */
   remove(): Promise<void>
   facts(): Promise<TaskFacts>

@@ -1,5 +1,6 @@
 /** Takes one task through its states, with the controller of an executor. */
 import { TaskState, type Task, type TaskLinks, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
@@ -167,6 +168,7 @@ export class TaskRunner {
 
   async #run(): Promise<void> {
     const closed = this.#closed.signal
+    if (this.#status.state >= TaskState.COMPLETE) await this.#stopIfRunning()
     while (!closed.aborted) {
       const step = nextStep(this.#status.state, this.#task.desiredState)
       this.#step = step.kind
@@ -200,6 +202,7 @@ export class TaskRunner {
       if (operation.signal.aborted) return
       outcome = afterFailure(this.#status.state, this.#task.desiredState, error)
       this.#components.logger.debug({ taskId: this.#task.id, step: kind, error: messageOf(error) }, 'task failed')
+      if (kind === 'start' || kind === 'wait') await this.#stopIfRunning()
     } finally {
       this.#operation = undefined
     }
@@ -215,6 +218,13 @@ export class TaskRunner {
       this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'node-fault' } })
     }
     return this.#components.guard?.run(this.#task, step, explain, signal) ?? step()
+  }
+
+  /** The managers replace a task that has ended, so its container must not keep running. */
+  async #stopIfRunning(): Promise<void> {
+    const stopping = this.#controller.stopIfRunning?.()
+    if (stopping)
+      await bestEffort('stop the container of an ended task', () => untilAborted(stopping, this.#abandoned.signal))
   }
 
   /** Starts the task. While another database server uses its files, the task waits, and its status says why. */

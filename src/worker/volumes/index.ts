@@ -154,6 +154,7 @@ export class NodeVolumes implements VolumeAccess {
       live: new Map(disk.live().map((volume) => [volume.name, volume])),
       staged: disk.staged(),
       removed: disk.removed(),
+      isUnknown: ({ name, secretHash }) => disk.isQuarantined(name) || disk.isQuarantined(secretHash),
       fingerprint: (volume) => this.#sizes.fingerprint(volume),
       isInUse: ({ name, isMounted }) =>
         isMounted || this.#holds.values().some((held) => held.some((volume) => volume.name === name)),

@@ -13,6 +13,8 @@ export interface VolumeView {
   readonly staged: readonly StagedVolume[]
   /** Data ids of volumes that users have removed. */
   readonly removed: readonly string[]
+  /** Returns true while the node cannot tell whether it has the volume. It then changes and reports nothing. */
+  isUnknown(volume: Volume): boolean
   /** Returns true while a container has the volume mounted, or is about to. */
   isInUse(volume: LiveVolume): boolean
   /** Returns the fingerprint that its files had when they were last measured. */
@@ -44,6 +46,7 @@ export function planDisk(view: VolumeView): readonly DiskStep[] {
 }
 
 function stepFor(view: VolumeView, volume: Volume): DiskStep | undefined {
+  if (view.isUnknown(volume)) return undefined
   const { name, secretHash } = volume
   const live = view.live.get(name)
   const isOwner = volume.nodeId === view.nodeId
@@ -141,6 +144,7 @@ const formerHere = (view: VolumeView, { former }: Volume): readonly string[] =>
 /** Returns the data that the store expects on this node, and that is not here. */
 export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly AbsentVolume[] {
   return view.assigned.flatMap((volume) => {
+    if (view.isUnknown(volume)) return []
     const { id: volumeId, secretHash } = volume
     const isHere = (dataId: string): boolean =>
       view.live.get(volume.name)?.dataId === dataId || view.staged.some((staged) => staged.dataId === dataId)

@@ -1,7 +1,7 @@
 /** All resources of a container are released when it ends, even after errors. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually } from '../../kit/cluster.ts'
@@ -96,12 +96,12 @@ test('a start whose network was removed fails, and the engine continues', async 
   assert.equal((await node.run({ Cmd: ['true'] })).code, 0)
 })
 
-test('a container whose record is damaged goes with its process and its network', async () => {
+test('a container whose record is deleted goes with its process and its network', async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'], ...published })
   await node.startContainer(id)
   const { Pid } = (await node.inspect(id)).State
   await node.end('SIGKILL')
-  writeFileSync(join(node.folder, 'data/containers', id, 'container.jsonl'), 'damaged')
+  rmSync(join(node.folder, 'data/containers', id, 'container.jsonl'))
   await node.start()
   assert.deepEqual(networkNamespaces(), [])
   await eventually('the process to be gone', async () => !existsSync(`/proc/${Pid}`), TIMEOUT_MS)

@@ -8,6 +8,7 @@ import {
   readFileSync,
   renameSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
@@ -77,8 +78,11 @@ test('a volume is neither staged nor sealed under the name of one that the clust
   await assert.rejects(volumes.cluster.stage(share, 'next'), code('volume-exists'))
 })
 
-test('a staged volume takes the place of a folder with a damaged record, whose data is kept', async () => {
+test('a staged volume takes the place of a directory only once its corrupt record is deleted, and its data is kept', async () => {
   writeFileSync(path('db/volume.json'), '{')
+  await restart()
+  await assert.rejects(volumes.cluster.stage(DB, 'restore'), code('record-quarantined'))
+  rmSync(path('db/volume.json'))
   await restart()
   const { dataId, path: data } = await volumes.cluster.stage(DB, 'restore')
   writeFileSync(join(data, 'page'), 'new')
@@ -159,4 +163,15 @@ test('a volume of an earlier version gets a secret, which it keeps', async () =>
   await restart()
   await volumes.cluster.identify()
   assert.equal(volumes.cluster.find('db')?.secret, secret)
+})
+
+test('a removed volume whose data is outside its directory keeps a record that cannot be read', async () => {
+  mkdirSync(path('@removed/1234/_data'), { recursive: true })
+  // Reading address 0 of a process fails with EIO.
+  symlinkSync('/proc/self/mem', path('@removed/1234/volume.json'))
+  await restart()
+  assert.deepEqual(volumes.cluster.removed(), [])
+  assert(volumes.cluster.isQuarantined('1234'))
+  await volumes.stop()
+  assert.deepEqual(readdirSync(path('@removed/1234')), ['_data', 'volume.json'])
 })

@@ -39,7 +39,10 @@ function withStore(test: (open: () => RecordStore, file: string) => void | Promi
     const root = mkdtempSync(join(tmpdir(), 'essaim-record-'))
     try {
       mkdirSync(join(root, 'containers', ID), { recursive: true })
-      await test(() => new RecordStore(root, silentLogger), join(root, 'containers', ID, 'container.jsonl'))
+      await test(
+        () => new RecordStore({ dataRoot: root, execRoot: join(root, 'run'), logger: silentLogger }),
+        join(root, 'containers', ID, 'container.jsonl'),
+      )
     } finally {
       rmSync(root, { recursive: true })
     }
@@ -53,8 +56,7 @@ describe('record of a container', () => {
       const store = open()
       for (const code of [1, 2, 3]) store.save(record(code))
       await store.sync(ID)
-      const { records, broken } = open().load()
-      assert.deepEqual([records.map((each) => each.progress.exitCode), broken], [[3], []])
+      assert.equal(open().load(ID)?.progress.exitCode, 3)
     }),
   )
 
@@ -69,9 +71,9 @@ describe('record of a container', () => {
         open().save(record(1))
         appendFileSync(file, tail)
         const store = open()
-        assert.equal(store.load().records[0]?.progress.exitCode, 1)
+        assert.equal(store.load(ID)?.progress.exitCode, 1)
         store.save(record(2))
-        assert.equal(open().load().records[0]?.progress.exitCode, 2)
+        assert.equal(open().load(ID)?.progress.exitCode, 2)
       }),
     )
   }
@@ -81,7 +83,7 @@ describe('record of a container', () => {
     withStore((open, file) => {
       // Reading address 0 of a process fails with EIO.
       symlinkSync('/proc/self/mem', file)
-      assert.deepEqual(open().load(), { records: [], broken: [], unreadable: [ID] })
+      assert.throws(() => open().load(ID), { code: 'EIO' })
     }),
   )
 
@@ -89,7 +91,7 @@ describe('record of a container', () => {
     'the record of a container is broken when its first line was cut off',
     withStore((open, file) => {
       writeFileSync(file, '{"format":1')
-      assert.deepEqual(open().load().broken, [ID])
+      assert.equal(open().load(ID), undefined)
     }),
   )
 
@@ -99,7 +101,7 @@ describe('record of a container', () => {
       const store = open()
       for (let code = 0; code < 100; code += 1) store.save(record(code, 10_000))
       assert.ok(statSync(file).size <= 256 * 1024)
-      assert.equal(open().load().records[0]?.progress.exitCode, 99)
+      assert.equal(open().load(ID)?.progress.exitCode, 99)
       assert.ok(readFileSync(file, 'utf8').endsWith('\n'))
     }),
   )

@@ -84,3 +84,25 @@ test('ESLint reports several assignments that are packed into one statement', as
   assert.equal(await isPacked('[a, b] = [1, 2]'), true)
   assert.equal(await isPacked('const [first] = [...names]'), false)
 })
+
+test('ESLint reports existsSync, and handlers that discard an unknown error', async () => {
+  const discards = async (text: string) => {
+    const [result] = await eslint.lintText(text, { filePath: join(ROOT, 'src/runtime/new.ts') })
+    return result?.messages.some(({ ruleId }) => /no-discarded-errors|no-exists-sync/.test(ruleId ?? ''))
+  }
+  const rejected = [
+    "import { existsSync } from 'node:fs'",
+    'try { read() } catch {}',
+    'try { read() } catch (_error) { remove() }',
+    'read().catch(() => [])',
+    'read().then(use, () => false)',
+    'const noop = () => undefined; read().catch(noop)',
+  ]
+  const accepted = [
+    "read().catch(ignoreErrno('ENOENT'))",
+    'try { read() } catch (error) { log(error) }',
+    'try { parse() } catch { throw invalid() }',
+  ]
+  for (const text of rejected) assert.equal(await discards(text), true, text)
+  for (const text of accepted) assert.equal(await discards(text), false, text)
+})

@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import { conflict, invalidArgument, notFound } from '../../../shared/base/errors.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
 import { KeyedQueue } from '../../../shared/base/lifecycle.ts'
+import { RecordQuarantine } from '../../../shared/base/quarantine.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
 import type { Plugin, PluginPrivilege } from '../../../shared/api-types/plugins.ts'
 import { booleanFilter, type FilterValues } from '../../../runtime/image/filters.ts'
@@ -32,6 +33,7 @@ export interface ManagedPluginOptions extends ProcessOptions {
 
 /** A `reference` is a name, an id or an id prefix. Methods throw not-found `plugin-not-found` for an unknown one. */
 export class ManagedPlugins implements EnabledPlugins {
+  readonly quarantine: RecordQuarantine
   readonly #options: ManagedPluginOptions
   readonly #records: PluginRecords
   readonly #processes: PluginProcesses
@@ -43,6 +45,7 @@ export class ManagedPlugins implements EnabledPlugins {
 
   constructor(options: ManagedPluginOptions) {
     this.#options = options
+    this.quarantine = new RecordQuarantine(options)
     this.#records = new PluginRecords(options.dataRoot)
     this.#processes = new PluginProcesses(options, this.#records)
     this.#transfers = new PackageTransfers(options)
@@ -50,12 +53,12 @@ export class ManagedPlugins implements EnabledPlugins {
 
   /** Loads the records. It does not wait for the plugins to start, because calls to a plugin are retried. */
   async start(): Promise<void> {
-    await this.#records.load(this.#options.logger)
-    for (const record of this.#records.all()) this.#supervise(record)
+    await this.#records.load(this.quarantine, (record) => this.#supervise(record))
   }
 
   /** Plugins keep running, unless the machine shuts down. */
   async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
+    this.quarantine.stop()
     await Promise.all([this.#transfers.stop(), ...[...this.#loops.values()].map((loop) => loop.stop())])
     if (withMachine) await Promise.all(this.#records.all().map(({ id }) => this.#processes.end(id)))
   }

@@ -7,13 +7,14 @@
  *     <data-root>/plugins/<id>/propagated-mount/  outlives upgrades; volume plugins keep data here
  *     <data-root>/plugins/<id>/log
  */
-import { mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { mkdirSync, readdirSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
+import { bestEffort } from '../../../shared/base/best-effort.ts'
 import { removeDurably, writeDurably } from '../../../shared/base/durable-file.ts'
-import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
+import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../../shared/base/ids.ts'
-import type { Logger } from '../../../shared/base/logger.ts'
-import { listIfPresent, pathExists } from '../../../shared/base/read-state.ts'
+import { requireIntact, type RecordQuarantine } from '../../../shared/base/quarantine.ts'
+import { listIfPresent, pathExists, readRecord } from '../../../shared/base/read-state.ts'
 import { detachMount } from '../../../runtime/container/index.ts'
 import { mountPointsBelow } from '../../../runtime/layers/index.ts'
 import { syncFilesystem } from '../../../runtime/layers/linux/syscalls.ts'
@@ -43,18 +44,19 @@ export class PluginRecords {
     this.#root = join(dataRoot, 'plugins')
   }
 
-  /** Reads the records, and deletes what interrupted changes have left. */
-  async load(logger: Logger): Promise<void> {
+  /** Reads the records, and deletes what interrupted changes have left. `adopt` also gets those that leave the quarantine. */
+  async load(quarantine: RecordQuarantine, adopt: (record: PluginRecord) => void): Promise<void> {
     const ids = listIfPresent(this.#root).filter((name) => /^[0-9a-f]{64}$/.test(name))
     // A folder with config.json is a plugin of a dockerd that has used this data root.
     for (const id of ids.filter((each) => !pathExists(this.path(each, 'config.json')))) {
-      try {
-        const file = this.path(id, RECORD)
-        if (pathExists(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
-        await this.#tidy(id)
-      } catch (error) {
-        logger.warn({ folder: this.path(id), error: messageOf(error) }, 'skipping a plugin whose folder is damaged')
-      }
+      const path = this.path(id, RECORD)
+      const subject = { name: `plugin ${shortId(id)}`, path, fix: 'delete that file and install the plugin again' }
+      await quarantine.loadAsync(id, subject, async () => {
+        const record = requireIntact(readRecord(path, (text) => parseRecord(text, id)))
+        if (record) this.#records.set(id, record)
+        await bestEffort('delete the old files of a plugin', () => this.#tidy(id))
+        if (record) adopt(record)
+      })
     }
   }
 
@@ -101,6 +103,11 @@ export class PluginRecords {
     const unused = current === undefined ? [''] : readdirSync(this.path(id)).filter(isOld)
     for (const entry of unused) await removeFolder(this.path(id, entry))
   }
+}
+
+function parseRecord(text: string, id: string): PluginRecord | undefined {
+  const record = JSON.parse(text) as PluginRecord
+  return record.id === id && record.packageName.startsWith(PACKAGE_PREFIX) ? record : undefined
 }
 
 /** Unmounts and deletes a folder. It never deletes through a mount, which may be a user's network storage. */
