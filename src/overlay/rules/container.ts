@@ -4,7 +4,7 @@
 import { untranslatedVerdict } from './balance.ts'
 import { limitOwnNeighbours } from './limits.ts'
 import { RulesetBuilder, type RuleChain, type Ruleset } from '../model/ruleset.ts'
-import { IPV4, IPV6, type FamilyWords } from './words.ts'
+import { DROP_STRAY_RESETS, IPV4, IPV6, type FamilyWords } from './words.ts'
 
 export interface RulesVip {
   readonly address: string
@@ -138,7 +138,7 @@ function addBalancing(builder: RulesetBuilder, input: Balancing, words: FamilyWo
   // A packet that still has a VIP as its destination here has not been translated.
   const reject = [`${ip} daddr @e_dead goto e_reset`, `${ip} daddr vmap @e_vip_addresses`]
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', refusal])
-  builder.chain('e_reject', reject, 'type filter hook output priority 0')
+  builder.chain('e_reject', [DROP_STRAY_RESETS, ...reject], 'type filter hook output priority 0')
   builder.chain('e_reject_forward', reject, 'type filter hook forward priority 0')
 }
 
@@ -177,5 +177,8 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
   )
   // This chain is empty, but without it, incoming connections of different zones collide.
   builder.chain('e_zone_nat', [], 'type nat hook input priority 100')
-  builder.chain('e_return', ['ct mark != 0 meta mark set ct mark'], 'type route hook output priority -150')
+  builder.chain('e_return', [
+      // It would leave untranslated by the default route, and the visitor's reset would reach the task's socket.
+      'ct state invalid meta l4proto tcp drop',
+      'ct mark != 0 meta mark set ct mark'], 'type route hook output priority -150')
 }

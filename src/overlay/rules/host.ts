@@ -9,7 +9,7 @@ import { passageRules, type RulesPassage } from './passages.ts'
 import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { addPublishing, type PublishedPorts } from './published.ts'
 import { addSteering, hasOverlays, IS_MARKED, MARK, type SteeringInput } from './steering.ts'
-import { has, hex, IPV4, quoted, type FamilyWords } from './words.ts'
+import { DROP_STRAY_RESETS, has, hex, IPV4, quoted, type FamilyWords } from './words.ts'
 
 export interface RulesBridge extends GuardedBridge {
   /** Whether outgoing packets get the host's address as source. */
@@ -134,7 +134,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   )
   builder.chain(
     'e_local_out',
-    ['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`),
+    [DROP_STRAY_RESETS, ...['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`)],
     'type filter hook output priority 0',
   )
   builder.chain(

@@ -99,8 +99,6 @@ function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWo
   builder.chain('e_inside', [
     `${IS_FIRST} ${record(fromOverlay)}`,
     ...guards(lacks),
-    // NAT skips such a packet of a connection from `OVERLAY_SOURCE`, and the host would answer it with a reset.
-    `ct state invalid meta l4proto tcp ${toGateway(words)} drop`,
     ...refuseNodeProbes(input, words),
   ])
   builder.chain(

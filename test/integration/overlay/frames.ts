@@ -16,11 +16,11 @@ export interface Datagram {
 
 const UDP_PROTOCOL = 17
 
-const words = (...values: readonly number[]): Buffer =>
+export const words = (...values: readonly number[]): Buffer =>
   Buffer.from(values.flatMap((value) => [value >> 8, value & 255]))
 
 /** RFC 1071. */
-function checksum(header: Buffer): number {
+export function checksum(header: Buffer): number {
   let sum = 0
   for (let at = 0; at < header.length; at += 2) sum += header.readUInt16BE(at)
   return ~((sum & 0xffff) + (sum >> 16)) & 0xffff

@@ -55,7 +55,7 @@ export const TYPES = {
   },
   inet_proto: { id: 12, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named(PROTOCOLS, text)) },
   inet_service: { id: 13, bytes: 2, hostOrder: false, parse: (text) => big16(Number(text)) },
-  tcp_flag: { id: 15, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named({ syn: 2 }, text)) },
+  tcp_flag: { id: 15, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named({ syn: 2, rst: 4 }, text)) },
   vlan_id: { id: 4, bytes: 2, hostOrder: false, parse: (text) => big16(Number(text)) },
   vni: {
     id: 4,
