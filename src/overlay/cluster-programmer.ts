@@ -14,7 +14,8 @@ import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { Programmer } from './programmer.ts'
 import { learnEncryption } from './host-settings.ts'
-import type { FlowsToEnd } from './store.ts'
+import type { FlowsToEnd } from './model/steps.ts'
+import { StaleFlows } from './stale-flows.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
 import { ownAddresses } from './plan/host-addresses.ts'
@@ -33,8 +34,6 @@ const CONTAINER_RETRY_MS = 500
  * waits for a node's acknowledgement. After that, the state is acknowledged, and the next change or audit tries again.
  */
 const CONTAINER_TRIES = 5
-/** Maximum number of addresses that are kept for a retry if `#endFlows` fails. The oldest are dropped. */
-const ENDED_LIMIT = 4_096
 
 export interface ClusterProgrammerOptions {
   readonly state: PlaneState
@@ -50,10 +49,7 @@ export interface ClusterProgrammerOptions {
 export class ClusterProgrammer {
   readonly #o: ClusterProgrammerOptions
   readonly #listeners: ((sequence: number) => void)[] = []
-  /** Addresses whose flows end with the next programming. See `FlowsToEnd`. */
-  readonly #ended = new Set<string>()
-  readonly #moved = new Set<string>()
-  readonly #silent = new Set<string>()
+  readonly #staleFlows: StaleFlows
   /** Number of attempts for each container whose namespace could not be programmed. */
   #tries: ReadonlyMap<string, number> = new Map()
   #timer: Timer | undefined
@@ -67,6 +63,7 @@ export class ClusterProgrammer {
 
   constructor(options: ClusterProgrammerOptions) {
     this.#o = options
+    this.#staleFlows = new StaleFlows(options)
   }
 
   onProgrammed(listener: (sequence: number) => void): void {
@@ -79,28 +76,12 @@ export class ClusterProgrammer {
     const before = state.cluster
     keepUnchangedLists(before, next)
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
-    for (const address of state.noteEndedEndpoints(before, next, clock.monotonicMs())) this.#ended.add(address)
-    this.#noteMoves(before, next)
-    if (this.#ended.size > 0)
-      for (const endpoint of next?.endpoints ?? [])
-        for (const address of addressesOf(next, endpoint)) this.#ended.delete(address)
+    const dead = state.noteEndedEndpoints(before, next, clock.monotonicMs())
+    this.#staleFlows.add({ dead, ...findMoves(before, next) }, next)
     state.noteNewVips(next)
     state.setCluster(next)
     const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
     this.schedule(Math.max(0, MERGE_MS - pausedMs))
-  }
-
-  /** Notes the addresses of endpoints that were serving before and are not any more. */
-  #noteMoves(before: ClusterNetworkState | undefined, next: ClusterNetworkState | undefined): void {
-    const now = new RecordSet(['networkId', 'address'], endpointsOfChangedNetworks(next, before))
-    for (const endpoint of endpointsOfChangedNetworks(before, next)) {
-      const after = now.get(endpoint)
-      if (!endpoint.serving || after?.serving === true) continue
-      for (const address of addressesOf(before, endpoint)) {
-        this.#moved.add(address)
-        if (after?.silent === true) this.#silent.add(address)
-      }
-    }
   }
 
   /** Loads the last state of an earlier process, and the flows that it had not ended yet. */
@@ -108,11 +89,8 @@ export class ClusterProgrammer {
     const { state } = this.#o
     const cluster = state.store.loadCluster()
     state.setCluster(cluster)
-    const liveAddresses = new Set((cluster?.endpoints ?? []).flatMap((endpoint) => addressesOf(cluster, endpoint)))
     const flows = state.store.loadFlowsToEnd()
-    for (const address of flows?.dead ?? []) if (!liveAddresses.has(address)) this.#ended.add(address)
-    for (const address of flows?.moved ?? []) this.#moved.add(address)
-    for (const address of flows?.silent ?? []) this.#silent.add(address)
+    if (flows !== undefined) this.#staleFlows.add(flows, cluster)
   }
 
   /** Schedules programming after a delay. Does nothing when it is already scheduled for an earlier time. */
@@ -148,10 +126,11 @@ export class ClusterProgrammer {
     await this.programNow()
   }
 
-  close(): void {
+  async close(): Promise<void> {
     this.#closed = true
     this.#timer?.clear()
     this.#timer = undefined
+    await this.#staleFlows.settled()
   }
 
   /** Programs the current state into the kernel. Must run in the plane's queue. */
@@ -161,17 +140,15 @@ export class ClusterProgrammer {
     await this.#learnUplink(cluster)
     await learnEncryption(this.#o.kernel, state)
     await this.#holdMeshPorts()
-    const flows = { dead: [...this.#ended], moved: [...this.#moved], silent: [...this.#silent] }
+    const { revision } = this.#staleFlows
     const model = state.model()
     const failures = await programmer.program(model, repair === undefined ? {} : { repair })
     state.noteProgrammedVips(model.cluster)
-    // Save the flows first. The new state no longer has their addresses, so after a crash they could not be found.
-    if (hasFlows(flows)) state.store.saveFlowsToEnd(flows)
+    // This saves the flows first. The new state no longer has their addresses, so after a crash they could not be found.
+    this.#staleFlows.end(revision)
     state.store.saveCluster(cluster)
     if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
     else this.#acknowledge(cluster)
-    // New connections are already correct. This ends existing ones that still lead to removed endpoints.
-    await this.#endFlows(flows)
   }
 
   #acknowledge(cluster: ClusterNetworkState | undefined): void {
@@ -196,27 +173,6 @@ export class ClusterProgrammer {
       })
     }
     return [...this.#tries.values()].some((tries) => tries < CONTAINER_TRIES)
-  }
-
-  /**
-   * Ends flows to addresses that are gone. After a failure, they are retried with the next programming, also by a later
-   * process.
-   */
-  async #endFlows(flows: FlowsToEnd): Promise<void> {
-    if (!hasFlows(flows)) return
-    const { state, programmer, logger } = this.#o
-    try {
-      await programmer.endFlows(state.model(), flows)
-    } catch (error) {
-      logger.warn({ error }, 'cannot delete tracked connections to removed addresses')
-      for (const set of [this.#ended, this.#moved, this.#silent])
-        for (const address of [...set].slice(0, Math.max(0, set.size - ENDED_LIMIT))) set.delete(address)
-      return
-    }
-    for (const address of flows.dead) this.#ended.delete(address)
-    for (const address of flows.moved) this.#moved.delete(address)
-    for (const address of flows.silent ?? []) this.#silent.delete(address)
-    state.store.saveFlowsToEnd(undefined)
   }
 
   /** Finds the link that has the data path address, and reads its MTU. */
@@ -265,7 +221,15 @@ export class ClusterProgrammer {
   }
 }
 
-const hasFlows = ({ dead, moved, silent = [] }: FlowsToEnd): boolean => dead.length + moved.length + silent.length > 0
+/** Returns the addresses of endpoints that were serving before and are not any more. */
+function findMoves(before: ClusterNetworkState | undefined, next: ClusterNetworkState | undefined): Omit<FlowsToEnd, 'dead'> {
+  const now = new RecordSet(['networkId', 'address'], endpointsOfChangedNetworks(next, before))
+  const left = [...endpointsOfChangedNetworks(before, next)].filter((each) => each.serving && now.get(each)?.serving !== true)
+  return {
+    moved: left.flatMap((each) => addressesOf(before, each)),
+    silent: left.filter((each) => now.get(each)?.silent === true).flatMap((each) => addressesOf(before, each)),
+  }
+}
 
 function toBinding({ protocol, publishedPort, hostAddress = '' }: MeshPort): HostPortBinding {
   return { protocol, containerPort: publishedPort, hostAddress, hostPort: publishedPort }

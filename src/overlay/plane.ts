@@ -142,7 +142,7 @@ export class Plane implements NetworkPlane {
       await parts.cluster
         .flush()
         .catch((error: unknown) => this.#options.logger.warn({ error }, 'cannot apply the last network change'))
-      parts.cluster.close()
+      await parts.cluster.close()
       await parts.sandboxes
         .sweep()
         .catch((error: unknown) => this.#options.logger.warn({ error }, 'cannot remove unused network links'))

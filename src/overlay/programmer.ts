@@ -4,7 +4,6 @@ import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import type { KernelStep, UdpPort } from './model/steps.ts'
 import { desiredLinks } from './plan/desired.ts'
-import { findPossibleClients } from './plan/flows.ts'
 import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { NO_LINKS, planLinks, routedBridges, type HostLinks, type LinkProgramme } from './plan/links.ts'
@@ -12,11 +11,10 @@ import type { Model } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
 import { hostRulesInput, hostRulesInput6 } from './plan/rules-input.ts'
 import { bridgeRuleset } from './rules/bridge.ts'
-import { hostRuleset, PROBE_MARK } from './rules/host.ts'
+import { hostRuleset } from './rules/host.ts'
 import { planTableRepair } from './rules/repair.ts'
 import { planChange, planRemoval, planWhole, type Ruleset, type TableChange } from './model/ruleset.ts'
 import { IPV6 } from './rules/words.ts'
-import type { FlowsToEnd } from './store.ts'
 import { changedPorts, udpPortsOf, type UdpPorts } from './plan/udp-ports.ts'
 
 interface Applied {
@@ -303,16 +301,6 @@ export class Programmer {
       throw thrown
     }
     return failures
-  }
-
-  /** Ends flows to these addresses, on the host and in every namespace that can have some. */
-  async endFlows(model: Model, flows: FlowsToEnd): Promise<void> {
-    const clients = findPossibleClients(model, [...flows.dead, ...flows.moved, ...(flows.silent ?? [])])
-    const places = ['', ...clients.map((record) => record.netnsPath)]
-    await this.#kernel.run(
-      places.map((ns) => ({ do: 'flows.reset', ns, ...flows, ...(ns === '' ? { probeMark: PROBE_MARK } : {}) })),
-      { continueAfterFailure: true },
-    )
   }
 
   /** The links that were last programmed on the host. */

@@ -8,6 +8,7 @@ import { namesOf } from './dns/network-names.ts'
 import { checkEncryption } from './host-settings.ts'
 import type { KernelStep, KernelResult, OpenedSocket } from './model/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
+import { contactSteps } from './plan/flows.ts'
 import { mtuOf, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import { returnSteps } from './plan/plugin-link.ts'
 import { announcementSteps, defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
@@ -84,6 +85,7 @@ export class Sandboxes {
       ...host.entries,
       ...host.rules,
       ...container.steps,
+      ...contactSteps(model, record),
       ...host.retractions,
       ...record.endpoints.flatMap((endpoint) => this.#announcementSteps(record, endpoint)),
       ...resolverSteps(record),

@@ -14,6 +14,7 @@ import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-f
 import { systemErrorCode, dataLoss } from '../shared/base/errors.ts'
 import { readTextIfPresent } from '../shared/base/read-state.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
+import type { FlowsToEnd } from './model/steps.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 
 export interface PlaneStore {
@@ -38,16 +39,6 @@ export interface PlaneStore {
    * node. New keys are created after a reboot.
    */
   tunnelKeys(): TunnelKeys
-}
-
-/** Addresses to which old flows may still exist. */
-export interface FlowsToEnd {
-  /** Addresses whose flows all end. */
-  readonly dead: readonly string[]
-  /** Addresses whose UDP flows end. TCP connections continue. */
-  readonly moved: readonly string[]
-  /** Addresses whose unanswered TCP connections end. */
-  readonly silent?: readonly string[]
 }
 
 export function openPlaneStore(options: { readonly stateDir: string; readonly execRoot: string }): PlaneStore {

@@ -5,7 +5,7 @@
  * load balancer, or adds it again. The time runs from `applyCluster` until every namespace has the change. It includes
  * up to 50 ms in which changes are merged. The goals are 500 ms, and an event loop delay below 20 ms (p99).
  *
- * For the last row, each container has a tracked connection. A removal must then search the connections of each one.
+ * For the last row, each container has a tracked connection. It leads to another task than the removed one. The goal is 100 ms.
  *
  *     npm run bench -- overlay [--json] [--containers 200] [--services 100] [--changes 20]
  */
@@ -100,7 +100,7 @@ function programmed(plane: NetworkPlane, state: ClusterNetworkState): Promise<vo
 async function measureWithFlows(plane: NetworkPlane, firstSequence: number): Promise<number> {
   const changes = 4
   for (const { netnsPath } of plane.sandboxes())
-    execFileSync('nsenter', [`--net=${netnsPath}`, 'bash', '-c', 'echo >/dev/udp/127.0.0.1/9'])
+    execFileSync('nsenter', [`--net=${netnsPath}`, 'bash', '-c', `echo >/dev/udp/${addressOf(CONTAINERS - 1)}/9`])
   const before = process.cpuUsage()
   for (let at = 0; at < changes; at += 1)
     await programmed(plane, cluster(firstSequence + at, at % 2 === 0 ? at : undefined))
@@ -148,7 +148,7 @@ async function measure(plane: NetworkPlane): Promise<readonly Row[]> {
     row(`${label}: CPU of a change`, (used.user + used.system) / 1000 / changes, 'ms'),
     row(`${label}: of that, in the kernel`, used.system / 1000 / changes, 'ms'),
     row(`${label}: main loop, p99`, delay.percentile(99) / 1e6, 'ms', 20),
-    row(`${label}: CPU of a change while all have connections`, await measureWithFlows(plane, 2 + changes), 'ms'),
+    row(`${label}: CPU of a change while all have connections`, await measureWithFlows(plane, 2 + changes), 'ms', 100),
   ]
 }
 

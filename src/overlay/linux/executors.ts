@@ -8,6 +8,7 @@ import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
 import { deleteFlow, destroyTcpSocket, flowsTo, hasFlows, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
+import { mayHaveFlows } from './contacts.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
 import { forwardRules, openForward } from './host-firewall.ts'
@@ -91,6 +92,7 @@ const executors: Executors = {
   'holder.put': (spaces, step) => spaces.held.put(step),
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
+  'flows.check': (spaces, step) => mayHaveFlows(spaces.netfilter(step.ns), step.flows),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
   'flows.redirect': (spaces, step) => redirectFlows(spaces.netfilter(HOST_NAMESPACE), step.ports),
   'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
@@ -175,10 +177,10 @@ const MAX_PROBES = 10_000
 function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   const netfilter = spaces.netfilter(step.ns)
   if (!hasFlows(netfilter)) return
-  const dead = new Set(step.dead)
-  const silent = new Set(step.silent)
+  const dead = new Set(step.flows.dead)
+  const silent = new Set(step.flows.silent)
   const remote: Flow[] = []
-  for (const flow of flowsTo(netfilter, new Set([...dead, ...silent, ...step.moved]))) {
+  for (const flow of flowsTo(netfilter, new Set([...dead, ...silent, ...step.flows.moved]))) {
     // The host may also be connected to a machine that has the same address.
     if (step.ns === HOST_NAMESPACE && (flow.mark & CONNECTION.toOverlay) === 0) continue
     const target = flow.reply.source

@@ -74,3 +74,6 @@ export function aliasOf(owner: string, what: string): string {
 export const isOfPlane = ({ alias }: { readonly alias: string }): boolean => alias.startsWith(`${ALIAS_PREFIX} `)
 
 export const WIREGUARD_LINK = 'essaim-wg'
+
+/** The table and set of rules/contacts.ts. */
+export const CONTACTS = { table: 'essaim_contacts', set: 'e_contacts' } as const

@@ -202,18 +202,12 @@ export type KernelStep = Tolerant &
     | { readonly do: 'holder.put'; readonly name: string; readonly fds: readonly number[] }
     | { readonly do: 'holder.drop'; readonly name: string }
     | { readonly do: 'holder.close' }
+    /** Returns false if the namespace's recorded contacts rule these flows out. */
+    | { readonly do: 'flows.check'; readonly ns: string; readonly flows: FlowsToEnd }
     | {
         readonly do: 'flows.reset'
         readonly ns: string
-        /** Addresses whose flows end: TCP sockets are closed and UDP entries are deleted. */
-        readonly dead: readonly string[]
-        /** Addresses whose UDP flows end. TCP connections continue. */
-        readonly moved: readonly string[]
-        /**
-         * Addresses whose unanswered TCP connections are deleted. The client's next packet is then sent to another
-         * endpoint.
-         */
-        readonly silent?: readonly string[]
+        readonly flows: FlowsToEnd
         /**
          * Mark of packets that the rules send without connection tracking. It is used to probe clients of dead
          * connections that have no socket on this host.
@@ -271,6 +265,7 @@ export interface Observation {
 }
 
 export type KernelResult =
+  | boolean
   | OpenedSocket
   | Observation
   | readonly ObservedLink[]
@@ -335,4 +330,14 @@ export interface UdpPort {
   readonly port: number
   readonly targets: readonly string[]
   readonly targetPort: number
+}
+
+/** Addresses to which old flows may still exist. */
+export interface FlowsToEnd {
+  /** Addresses whose flows all end: TCP sockets are closed and UDP entries are deleted. */
+  readonly dead: readonly string[]
+  /** Addresses whose UDP flows end. TCP connections continue. */
+  readonly moved: readonly string[]
+  /** Addresses whose unanswered TCP connections are deleted. The client's next packet then goes to another endpoint. */
+  readonly silent?: readonly string[]
 }

@@ -16,6 +16,7 @@ const LOOKING: readonly KernelStep['do'][] = [
   'link.find',
   'nft.describe',
   'firewall.open',
+  'flows.check',
   'nft.check',
   'nft.generation',
   'nft.settle',

@@ -22,7 +22,8 @@ import {
   type Ruleset,
   type TableChange,
 } from '../../../src/overlay/model/ruleset.ts'
-import { IPV6 } from '../../../src/overlay/rules/words.ts'
+import { contactsRuleset } from '../../../src/overlay/rules/contacts.ts'
+import { IPV4, IPV6 } from '../../../src/overlay/rules/words.ts'
 import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 
 class Pair implements Disposable {
@@ -326,6 +327,12 @@ for (const [name, states] of Object.entries(SEQUENCES)) {
 it('the nftables writer writes tables of two families at once', () => {
   using pair = new Pair()
   pair.apply([planWhole(hostRuleset(HOST)), planWhole(BRIDGES[2]!)], true)
+  assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
+})
+
+it('the nftables writer writes the tables of contacts as nft does', () => {
+  using pair = new Pair()
+  pair.apply([IPV4, IPV6].map((words) => planWhole(contactsRuleset(words))), true)
   assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
 })
 

@@ -3,6 +3,7 @@ import { systemClock, type Clock } from '../../../src/shared/base/clock.ts'
 import { EssaimError, messageOf } from '../../../src/shared/base/errors.ts'
 import { createLogger } from '../../../src/shared/base/logger.ts'
 import { createNetworkPlane, type ClusterNetworkState, type NetworkPlane } from '../../../src/overlay/index.ts'
+import { Kernel } from '../../../src/overlay/linux/kernel.ts'
 
 interface Command {
   readonly id: number
@@ -57,8 +58,33 @@ function programmed(state: ClusterNetworkState): Promise<void> {
   })
 }
 
+/** Delays the searches for stale flows, as a large connection table would. The result ends that, and counts them. */
+function holdSearches(): () => number {
+  const released = Promise.withResolvers<undefined>()
+  const { run } = Kernel.prototype
+  let held = 0
+  Kernel.prototype.run = async function (steps, options) {
+    const results = await run.call(this, steps, options)
+    if (steps[0]?.do !== 'flows.reset') return results
+    held += 1
+    await released.promise
+    return results
+  }
+  return () => {
+    released.resolve(undefined)
+    return held
+  }
+}
+
+let releaseSearches = (): number => 0
+
 async function run(command: Command): Promise<unknown> {
   if (command.method === 'program') return programmed(command.args[0] as ClusterNetworkState)
+  if (command.method === 'holdSearches') {
+    releaseSearches = holdSearches()
+    return undefined
+  }
+  if (command.method === 'releaseSearches') return releaseSearches()
   if (command.method === 'retry') {
     for (const action of retries.splice(0)) action()
     return plane.localSubnets().then(() => undefined)

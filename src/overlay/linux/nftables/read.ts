@@ -39,6 +39,7 @@ const NFTA_SET_FLAGS = 3
 const NFTA_SET_KEY_LEN = 5
 const NFTA_SET_DATA_LEN = 7
 const NFTA_SET_ELEM_LIST_ELEMENTS = 3
+const NFTA_SET_ELEM_KEY = 1
 const NFTA_EXPR_NAME = 1
 const NFTA_EXPR_DATA = 2
 const NFTA_LOOKUP_SET = 1
@@ -131,16 +132,30 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
 }
 
 function elementLines(socket: NetlinkSocket, family: number, table: string, set: string): readonly string[] {
-  const lines: string[] = []
+  return readElements(socket, family, table, set).map((element) => `element ${stableName(set)} ${formatHex(element)}`)
+}
+
+function readElements(socket: NetlinkSocket, family: number, table: string, set: string): readonly Buffer[] {
+  const elements: Buffer[] = []
   const message = request(NFT_MSG_GETSETELEM, NLM_F_DUMP, family)
     .attrString(NFTA_TABLE, table)
     .attrString(NFTA_SET_NAME, set)
   socket.query(message, `list ${set}`, (type, payload) => {
     if (type !== messageType(NFT_MSG_NEWSETELEM)) return
     for (const element of parseList(attributesOf(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)))
-      lines.push(`element ${stableName(set)} ${formatHex(element)}`)
+      elements.push(Buffer.from(element))
   })
-  return lines
+  return elements
+}
+
+/** Returns the keys of a set's elements, or undefined when the set does not exist. */
+export function readSetKeys(socket: NetlinkSocket, family: number, table: string, set: string): readonly Buffer[] | undefined {
+  try {
+    return readElements(socket, family, table, set).flatMap((element) => parseList(parseAttributes(element).get(NFTA_SET_ELEM_KEY)))
+  } catch (thrown) {
+    if (thrown instanceof EssaimError && thrown.facts.errno === 'ENOENT') return undefined
+    throw thrown
+  }
 }
 
 /** Removes the number from the name of an anonymous set. */

@@ -72,8 +72,9 @@ const NFT_TABLE_PERSIST = 4
 const NFT_SET_ANONYMOUS = 1
 const NFT_SET_CONSTANT = 2
 const NFT_SET_MAP = 8
-/** NFT_SET_TIMEOUT and NFT_SET_EVAL */
-export const NFT_SET_DYNAMIC = 0x30
+const NFT_SET_TIMEOUT = 0x10
+/** NFT_SET_EVAL */
+export const NFT_SET_DYNAMIC = 0x20
 const NFT_DATA_VERDICT = 0xffff_ff00
 
 /** Numbers of the address families and hooks (`enum nf_inet_hooks`, which bridges use as well). */
@@ -293,12 +294,12 @@ class CommandEncoder {
   }
 
   #addSet(name: string, declaration: string): void {
-    const { key, value, userData, timeoutMs } = parseDeclaration(declaration)
+    const { key, value, userData, timeoutMs, isDynamic = false } = parseDeclaration(declaration)
     this.#put(NFT_MSG_NEWSET, NLM_F_CREATE, (w) => {
       w.attrString(NFTA_SET_NAME, name)
       writeTypes(
         w,
-        (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_DYNAMIC),
+        (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_TIMEOUT) | (isDynamic ? NFT_SET_DYNAMIC : 0),
         key,
         value,
       )

@@ -136,6 +136,8 @@ export interface Declaration {
   readonly userData: Buffer
   /** Lifetime of the elements. Undefined if they stay. */
   readonly timeoutMs?: number
+  /** Whether rules can add elements. */
+  readonly isDynamic?: boolean
 }
 
 /**
@@ -150,13 +152,16 @@ const EXPRESSIONS: Readonly<
   'ct mark': { type: TYPES.mark, kind: 12, of: [3, -1] },
 }
 
+const DYNAMIC = '; flags dynamic'
+
 const declarations = new Map<string, Declaration>()
 
 /** Parses a set's declaration. The results are cached. There are only about a dozen different declarations. */
 export function parseDeclaration(text: string): Declaration {
   const [types = '', timeout, unit] = text.split(/; flags dynamic,timeout; timeout (\d+)(m?s)$/)
   if (timeout !== undefined)
-    return { ...parseDeclaration(types), timeoutMs: Number(timeout) * (unit === 's' ? 1_000 : 1) }
+    return { ...parseDeclaration(types), isDynamic: true, timeoutMs: Number(timeout) * (unit === 's' ? 1_000 : 1) }
+  if (text.endsWith(DYNAMIC)) return { ...parseDeclaration(text.slice(0, -DYNAMIC.length)), isDynamic: true }
   const known = declarations.get(text)
   if (known !== undefined) return known
   const space = types.indexOf(' ')
