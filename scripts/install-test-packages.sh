@@ -12,7 +12,7 @@ declare -A packages=(
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
   [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client [wireguard-go]=wireguard-go [wg]=wireguard-tools [ufw]=ufw
-  [ps]=procps [ssh-keygen]=openssh-client [chromium]=chromium [sshd]=openssh-server [faketime]=faketime
+  [tcpdump]=tcpdump [ps]=procps [ssh-keygen]=openssh-client [chromium]=chromium [sshd]=openssh-server [faketime]=faketime
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )

@@ -1,5 +1,6 @@
 /** Plans a new local network: validates names, drivers and subnets, and chooses a subnet and gateway if necessary. */
 import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../shared/base/errors.ts'
+import { checkIpv6Mtu } from '../../shared/base/network-mtu.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
 import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
 import type { ObservedLink } from '../model/links.ts'
@@ -32,6 +33,7 @@ export function planLocalNetwork(request: NetworkRequest, context: LocalContext)
   if (request.global === true) return request
   if (request.driver !== 'plugin') checkDriverOptions(request)
   const network = withHostLink(request, context)
+  if (network.ipv6) checkIpv6Mtu(network.options)
   // As in Docker, subnets of a family that is turned off are ignored.
   const subnets = familiesOf(network).flatMap((family) => planSubnets(network, family, context))
   return { ...network, subnets }

@@ -1,4 +1,5 @@
 /** Defines the node's networking as data. The wanted links and rules are computed from it. */
+import { IPV6_MIN_MTU, OPTION_MTU } from '../../shared/base/network-mtu.ts'
 import { asksForEncryption } from '../../shared/base/overlay-encryption.ts'
 import type {
   BlockedDestinations,
@@ -130,7 +131,7 @@ export const OPTION_MASQUERADE = 'com.docker.network.bridge.enable_ip_masquerade
 export const OPTION_INTER_CONTAINER = 'com.docker.network.bridge.enable_icc'
 export const OPTION_HOST_BINDING = 'com.docker.network.bridge.host_binding_ipv4'
 export const OPTION_DEFAULT_BRIDGE = 'com.docker.network.bridge.default_bridge'
-export const OPTION_MTU = 'com.docker.network.driver.mtu'
+export { OPTION_MTU }
 
 /** Names of the auxiliary addresses that containers use as their gateway instead of the bridge, by family. */
 export const OTHER_GATEWAY = { 4: 'DefaultGatewayIPv4', 6: 'DefaultGatewayIPv6' } as const
@@ -147,13 +148,13 @@ export function isDefaultBridge(network: NetworkDefinition): boolean {
   return network.driver === 'bridge' && isTrue(network.options[OPTION_DEFAULT_BRIDGE], false)
 }
 
-/** Returns the MTU of the network's interfaces. */
+/** Returns the MTU of the network's interfaces. If IPv6 needs more than the path allows, the tunnel's packets are fragmented. */
 export function mtuOf(model: Pick<Model, 'defaultMtu' | 'pathMtu'>, network: NetworkDefinition): number {
   const asked = Number(network.options[OPTION_MTU] ?? '')
-  if (Number.isInteger(asked) && asked >= 68 && asked <= 65_535) return asked
-  return network.driver === 'overlay'
-    ? model.pathMtu - VXLAN_OVERHEAD - (isEncrypted(network) ? WIREGUARD_OVERHEAD : 0)
-    : model.defaultMtu
+  const overhead = VXLAN_OVERHEAD + (isEncrypted(network) ? WIREGUARD_OVERHEAD : 0)
+  const usual = network.driver === 'overlay' ? model.pathMtu - overhead : model.defaultMtu
+  const mtu = Number.isInteger(asked) && asked >= 68 && asked <= 65_535 ? asked : usual
+  return network.ipv6 ? Math.max(mtu, IPV6_MIN_MTU) : mtu
 }
 
 /**

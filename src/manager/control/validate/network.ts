@@ -1,6 +1,7 @@
 /** Validates a network spec. */
 import type { IpamConfig, NetworkSpec } from '../../../../proto/gen/objects.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
+import { checkIpv6Mtu } from '../../../shared/base/network-mtu.ts'
 import { ipamPluginOf } from '../../../shared/base/plugin-names.ts'
 import {
   addressPart,
@@ -16,7 +17,7 @@ import { PREDEFINED_LABEL } from '../../allocator/index.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
 
-/** @throws invalid-argument `bad-spec`; permission-denied `label-reserved` */
+/** @throws invalid-argument `bad-spec`, `network-option-invalid`; permission-denied `label-reserved` */
 export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec is NetworkSpec {
   if (spec === undefined) throw badField('', 'invalid argument')
   if (spec.attachable && spec.ingress) throw badField('Attachable', 'ingress network cannot be attachable')
@@ -31,6 +32,7 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
   validateIpamDriver(spec)
   if (spec.ipv6 && spec.ingress)
     throw badField('EnableIPv6', 'the ingress network has no IPv6: ports of services are published over IPv4')
+  if (spec.ipv6) checkIpv6Mtu(spec.driver?.options ?? {})
   // Each node checks the subnets when it creates its instance.
   if (isNodeLocal(spec)) return
   const configs = spec.ipam?.configs ?? []
