@@ -122,7 +122,15 @@ function withDefaults(
     cgroupNamespace: options.defaultCgroupNamespace ?? (context.cgroups.version === 2 ? 'private' : 'host'),
     ipcMode: options.defaultIpcMode ?? 'private',
   })
-  return { ...complete, endpoints: endpointsByName(options.plane, complete.endpoints) }
+  const hostConfig = { ...complete.hostConfig }
+  for (const key of ['NetworkMode', 'PidMode', 'IpcMode'] as const) hostConfig[key] = withContainerId(context.directory, hostConfig[key])
+  return { ...complete, hostConfig, endpoints: endpointsByName(options.plane, complete.endpoints) }
+}
+
+/** Replaces the name in `container:NAME` with the id, which a rename does not change. @throws invalid-argument `no-such-container` */
+function withContainerId(directory: ContainerDirectory, mode: string): string {
+  const reference = /^container:(.+)$/.exec(mode)?.[1]
+  return reference === undefined ? mode : `container:${otherContainer(directory, reference).id}`
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
@@ -156,10 +164,6 @@ function check(context: EngineContext, complete: CompleteRequest, options: Creat
   // The managers have checked the addresses of a task, which may also be subnets.
   if (!ofTask) checkHostAddresses(portBindings(hostConfig))
   exposedPorts(config)
-  for (const mode of [hostConfig.NetworkMode, hostConfig.PidMode, hostConfig.IpcMode]) {
-    const other = /^container:(.+)$/.exec(mode)?.[1]
-    if (other !== undefined) otherContainer(context.directory, other)
-  }
   for (const [name, settings] of Object.entries(complete.endpoints)) {
     const reference = settings.NetworkID || name
     // The network may belong to the cluster. As in dockerd, this is checked when the container starts.

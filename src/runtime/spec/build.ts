@@ -111,7 +111,7 @@ export function buildSpec(
     features.capabilities,
   )
   const ulimits = planUlimits(input.ulimits, input.defaultUlimits, features.hardCeiling)
-  const devices = planDevices(input.privileged, input.devices, input.deviceRules)
+  const devices = planDevices(input.privileged, input.devices, input.deviceRules, capabilities)
   const limits = planResources(input.resources, devices.rules, features.cgroups, input.deviceNumbers)
   const seccomp = chooseSeccomp(input, features, capabilities)
   const apparmorProfile = chooseAppArmor(input, features)

@@ -38,8 +38,10 @@ const DEFAULT_RULES: readonly OciDeviceRule[] = [
   ...[3, 5, 7, 8, 9].map((minor) => character(1, minor, 'rwm')),
   ...[0, 1, 2].map((minor) => character(5, minor, 'rwm')),
   character(136, undefined, 'rwm'),
-  // /dev/net/tun has no rule: a container needs `--device` to open it.
 ]
+
+/** /dev/net/tun, which VPN images create themselves. Docker allows it to all containers, but a tunnel needs CAP_NET_ADMIN. */
+const TUN_RULE = character(10, 200, 'rwm')
 
 /**
  * Parses a rule such as `c 1:3 rwm`, `b *:* r` or `a *:* rwm`.
@@ -62,6 +64,7 @@ export function planDevices(
   privileged: boolean,
   granted: readonly GrantedDevice[],
   rules: readonly string[],
+  capabilities: readonly string[],
 ): { readonly devices: readonly OciDevice[]; readonly rules: readonly OciDeviceRule[] } {
   const devices = granted.map(({ path, type, major, minor, fileMode, uid, gid }) => ({
     path,
@@ -80,5 +83,6 @@ export function planDevices(
     minor,
     access,
   }))
-  return { devices, rules: [...DEFAULT_RULES, ...ofDevices, ...rules.map(parseDeviceRule)] }
+  const ofCapabilities = capabilities.includes('CAP_NET_ADMIN') ? [TUN_RULE] : []
+  return { devices, rules: [...DEFAULT_RULES, ...ofCapabilities, ...ofDevices, ...rules.map(parseDeviceRule)] }
 }
