@@ -29,7 +29,7 @@ export const isTag = (branch: string): boolean => branch.startsWith(TAG_PREFIX)
 
 /** Stricter than git, which also allows spaces of other scripts, quotes and `$`. */
 export const isBranchName = (name: string): boolean =>
-  /^[\p{L}\p{N}_][\p{L}\p{M}\p{N}_.+@#=,()/-]{0,199}$/u.test(name) && !/\.\.|\/[/.]|[/.]$|\.lock$/.test(name)
+  /^[\p{L}\p{N}_+@#=,()][\p{L}\p{M}\p{N}_.+@#=,()/-]{0,199}$/u.test(name) && !/\.\.|\/[/.]|[/.]$|\.lock$/.test(name)
 
 /** @throws invalid-argument `bad-repository`, which does not quote the address: it may have a password */
 export function parseGitAddress(text: string): GitAddress {
@@ -43,6 +43,6 @@ export function parseGitAddress(text: string): GitAddress {
   if (!found || page === null)
     throw bad('the address of a repository has the form https://HOST/PATH#BRANCH or git@HOST:PATH#BRANCH')
   if (branch !== '' && !isBranchName(branch))
-    throw bad('the name of a branch has letters, digits and "_.+@#=,()/-"; name a Compose file in a folder with -c')
+    throw bad('the name of a branch must be valid in git, and have at most 200 letters, digits and "_.+@#=,()/-"; name a Compose file in a folder with -c')
   return { url, isSsh: !/^https:/i.test(url), host: page.hostname, webUrl: page.href, branch }
 }

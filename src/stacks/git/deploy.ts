@@ -22,8 +22,8 @@ const MAX_SUBJECT_LENGTH = 100
 /** These errors say nothing about the commit. */
 const PASSING = ['unavailable', 'deadline-exceeded', 'canceled', 'internal']
 const PASSING_CODES = ['git-missing', 'git-changed', 'release-in-progress', 'private-address']
-/** A registry may be down or limit its requests, or a CI job has yet to push the image. */
-const REGISTRY_CODES = ['image-unavailable', 'registry-refused']
+/** Refusals that are retried. A registry may be down, a CI job has yet to push the image, or the machine was overloaded. */
+const RETRIED_CODES = ['image-unavailable', 'registry-refused', 'reader-killed']
 
 /**
  * Returns undefined if the commit has become a release. Otherwise returns the branch as the store should have it.
@@ -84,7 +84,7 @@ export async function deployBranch(
   } catch (error) {
     signal.throwIfAborted()
     if (!isRefusal(error, isPreview)) throw error
-    const mayPass = PASSING.includes(error.class) || REGISTRY_CODES.includes(error.code)
+    const mayPass = PASSING.includes(error.class) || RETRIED_CODES.includes(error.code)
     const lines = explain(error)
       .split('\n')
       .map((line) => toText(line, MAX_ERROR_LENGTH, secrets))

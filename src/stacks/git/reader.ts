@@ -3,7 +3,7 @@ import { chownSync, lstatSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { relative } from 'node:path'
 import { deserialize } from 'node:v8'
-import { EssaimError, invalidArgument } from '../../shared/base/errors.ts'
+import { EssaimError, invalidArgument, resourceExhausted } from '../../shared/base/errors.ts'
 import { OWN_USERS } from '../../shared/base/own-users.ts'
 import { asUser, canAnyUserRunNode, NODE_MOUNTS, READ_FILES, runConfinedToEnd } from '../../runtime/confined/index.ts'
 import { resolveWithin } from '../../runtime/layers/index.ts'
@@ -19,10 +19,12 @@ const PROJECT_HEAP_MB = 512
 const MAX_MEMORY_BYTES = 4 * 2 ** 30
 /** The reader itself refuses half of this, with a clear error. */
 const MAX_OBJECTS_BYTES = 128 << 20
-/** The exit codes after the time limit, and after SIGABRT, SIGKILL, SIGSEGV, SIGTRAP and SIGXFSZ. Node ends so without memory. */
-const KILLED = [-1, 134, 137, 139, 133, 153]
+/** The exit codes after SIGABRT, SIGSEGV, SIGTRAP and SIGXFSZ. Node exits so at the sandbox's limits. */
+const OVER_LIMIT = [134, 139, 133, 153]
+/** The exit codes after the timeout and after SIGKILL. The machine may have been busy or out of memory. */
+const KILLED = [-1, 137]
 
-/** @throws invalid-argument `compose-file`; internal `program-failed`; the signal's reason */
+/** @throws invalid-argument `compose-file`; resource-exhausted `reader-killed`; internal `program-failed`; the signal's reason */
 export async function readProject(
   { program }: GitComponents,
   order: ProjectOrder,
@@ -45,14 +47,21 @@ export async function readProject(
   }
   const options = { input: JSON.stringify(order), timeoutMs: PROJECT_TIMEOUT_MS, signal }
   const { stdout } = await runConfinedToEnd(sandbox, options).catch((error: unknown) => {
-    // Other exit codes are those of a sandbox that has not started, which is no fault of the commit.
-    if (!(error instanceof EssaimError) || !KILLED.includes(Number(error.facts['exitCode']))) throw error
-    const message = `reading the project took more than ${PROJECT_HEAP_MB} MB or ${PROJECT_TIMEOUT_MS / 1_000} s`
-    throw invalidArgument('compose-file', message, { cause: error })
+    throw explainFailure(error)
   })
   const result = JSON.parse(stdout) as ProjectResult
   if ('error' in result) throw invalidArgument('compose-file', result.error)
   return result
+}
+
+function explainFailure(cause: unknown): unknown {
+  const exitCode = cause instanceof EssaimError ? Number(cause.facts['exitCode']) : NaN
+  if (OVER_LIMIT.includes(exitCode))
+    return invalidArgument('compose-file', `reading the project took more than ${PROJECT_HEAP_MB} MB`, { cause })
+  // Other exit codes are those of a sandbox that has not started, which is no fault of the commit.
+  if (!KILLED.includes(exitCode)) return cause
+  const message = `reading the project took more than ${PROJECT_TIMEOUT_MS / 1_000} s, or its process was killed`
+  return resourceExhausted('reader-killed', message, { cause })
 }
 
 /** Returns the trees that `readProject` has found. The reader names their files, so only those of the checkout count. */

@@ -23,6 +23,7 @@ test('an address of a repository names its host, its page and its branch', () =>
       'https://Git.example.org:3000/a/b.git#release/1.0',
       'git.example.org https://git.example.org:3000/a/b release/1.0',
     ],
+    ['git@github.com:a/b.git##12-fix', 'github.com https://github.com/a/b #12-fix'],
     ['git@github.com:a/b.git', 'github.com https://github.com/a/b '],
     ['ssh://git@[::1]:2222/a/b/#main', '[::1] https://[::1]/a/b main'],
   ]
