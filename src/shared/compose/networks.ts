@@ -41,30 +41,34 @@ const networkMode: Meaning = (service, name, { stack, file, refuse, warn }) => {
 }
 
 /** Other services reach a container by its `container_name`, and by the names that their `links` give it. */
-const otherNames: Meaning = (service, name, { file, services, stack }) => {
+const otherNames: Meaning = (service, name, { file, services, stack, running }) => {
   const linked = [...services.values()].flatMap(({ links }) => (parseList(links) ?? []).map((link) => link.split(':')))
   const ownName = parseText(service['container_name'])
   const names = [ownName, ...linked.filter(([target]) => target === name).map(([, alias]) => alias)]
   const aliases = [
     ...new Set(names.flatMap((each) => (!each || each === name || each === `${stack}_${name}` ? [] : each))),
   ]
-  // On a network of others, the name may be taken.
-  const own = Object.entries(networksOf(service)).filter(([key]) => {
+  const aliasesOn = (key: string): readonly string[] => {
     const network = nameOf('networks', key, tree(tree(file.tree['networks'])[key]), stack)
-    return !network.external && !NODE_NETWORKS.includes(network.name)
-  })
-  if (aliases.length === 0 || own.length === 0 || service['network_mode']) return undefined
+    if (NODE_NETWORKS.includes(network.name)) return []
+    // On a network of others, a new name may be taken. But they may rely on one that the service has, as after a migration.
+    const current = running.get(name)?.aliases.get(network.name) ?? []
+    return network.external ? aliases.filter((alias) => current.includes(alias)) : aliases
+  }
+  const renamed = Object.entries(networksOf(service))
+    .filter(([key]) => aliasesOn(key).length > 0)
+    .map(([key, settings]) => [
+      key,
+      { ...tree(settings), aliases: [...new Set([...listed(tree(settings)['aliases']), ...aliasesOn(key)])] },
+    ])
+  if (renamed.length === 0 || service['network_mode']) return undefined
   const known = [name, ...Object.values(networksOf(service)).flatMap((settings) => listed(tree(settings)['aliases']))]
-  const renamed = own.map(([key, settings]) => [
-    key,
-    { ...tree(settings), aliases: [...new Set([...listed(tree(settings)['aliases']), ...aliases])] },
-  ])
   return {
     key: ownName === undefined ? 'links' : 'container_name',
     change: `be restarted, and also answer to ${aliases.join(' and ')}`,
     keys: { networks: { ...networksOf(service), ...(Object.fromEntries(renamed) as Tree) } },
     // A service that has other names already would lose them if it stayed without the new ones.
-    isNewTo: (running) => running.aliases.every((alias) => known.includes(alias) && !aliases.includes(alias)),
+    isNewTo: (current) => [...current.aliases.values()].flat().every((alias) => known.includes(alias) && !aliases.includes(alias)),
   }
 }
 

@@ -47,13 +47,15 @@ export interface RunningService {
   readonly constraints: readonly string[]
   /** The names of its networks. */
   readonly networks: readonly string[]
-  readonly aliases: readonly string[]
+  /** Its aliases, by the name of the network. */
+  readonly aliases: ReadonlyMap<string, readonly string[]>
 }
 
 export function toRunningService(spec: object, { networks }: RunningStack): RunningService {
   const { Name, Labels, Mode, TaskTemplate } = tree(spec)
   const { ContainerSpec, Networks, Placement } = tree(TaskTemplate)
   const attachments = listed(Networks).map(tree)
+  const networkOf = ({ Target }: Tree): string => networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? ''
   return {
     name: String(Name),
     isJob: Object.keys(tree(Mode)).some((mode) => mode.endsWith('Job')),
@@ -61,9 +63,7 @@ export function toRunningService(spec: object, { networks }: RunningStack): Runn
     container: tree(ContainerSpec),
     mounts: listed(tree(ContainerSpec)['Mounts']).map(tree),
     constraints: parseList(tree(Placement)['Constraints']) ?? [],
-    networks: attachments.map(
-      ({ Target }) => networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? '',
-    ),
-    aliases: attachments.flatMap(({ Aliases }) => parseList(Aliases) ?? []),
+    networks: attachments.map(networkOf),
+    aliases: new Map(attachments.map((each) => [networkOf(each), parseList(each['Aliases']) ?? []])),
   }
 }

@@ -226,6 +226,18 @@ describe('a running service keeps its meaning', () => {
     assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
   })
 
+  test('of container_name on an external network, where a migration has given it that name', () => {
+    const text = web('container_name: www\nnetworks: [proxy, other]', 'networks: { proxy: { external: true }, other: { external: true } }')
+    const Networks = [{ Target: 'id1', Aliases: ['web', 'www'] }]
+    const migrated = { ...running([{ Name: 'shop_web', TaskTemplate: { Networks } }]), networks: [{ Id: 'id1', Name: 'proxy', Driver: 'overlay' }] }
+    const first = release(text, { running: migrated })
+    assert.deepEqual(at(serviceOf(first), 'Spec.TaskTemplate.Networks'), [
+      { Target: 'other', Aliases: ['web'] },
+      { Target: 'proxy', Aliases: ['www', 'web'] },
+    ])
+    assert.deepEqual(after(release(text, { running: after(first) })), after(first))
+  })
+
   test('and loses neither a name nor a route for want of an answer', () => {
     const renamed = release(web('container_name: new'), { running: after(release(web('container_name: old'))) })
     assert.deepEqual(
