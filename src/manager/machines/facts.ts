@@ -6,7 +6,7 @@ import type { Random } from '../../shared/base/random.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { forecastTasks } from '../forecast/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
-import { isStuck, isWanted, mayRun, stateOf } from '../task-rules/task-life.ts'
+import { isStuck, isWanted, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 import { isStartFirst } from '../task-rules/update-status.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -78,7 +78,7 @@ function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn):
     const service = view.get('service', id)
     if (service === undefined || (service.meta?.updatedAtMs ?? 0) > sinceMs) continue
     const mode = effectiveMode(service)
-    const tasks = listRunning(view, id)
+    const tasks = [...listRunning(view, id), ...listCompleted(view, id, sinceMs)]
     const isLacking =
       mode?.$case === 'replicated'
         ? tasks.length < Math.min(before, mode.value.replicas)
@@ -89,6 +89,15 @@ function findLackingService(view: ReadView, { nodeId, running, sinceMs }: Turn):
       return `service ${nameOf(service)} lacks a task that it had before`
   }
   return ''
+}
+
+/** Returns the tasks that have exited with 0 since a time, unless a later one of their slot has run or failed. */
+function listCompleted(view: ReadView, serviceId: string, sinceMs: number): readonly Task[] {
+  const started = [...view.tasks({ serviceId })].filter((task) => stateOf(task) >= TaskState.RUNNING)
+  const slots = Map.groupBy(started.sort(newestFirst), ({ slot, nodeId }) => slot || nodeId)
+  return [...slots.values()]
+    .flatMap(([newest]) => newest ?? [])
+    .filter((task) => stateOf(task) === TaskState.COMPLETE && (task.status?.appliedAtMs ?? 0) >= sinceMs)
 }
 
 const isRestarted = ({ spec }: Service): boolean => spec?.task?.restart?.condition !== RestartCondition.NONE

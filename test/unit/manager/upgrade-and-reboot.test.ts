@@ -347,6 +347,19 @@ test('the replicas of a service leave a node one after the other', async () => {
   assert.equal(await evict([task(web, 1, { nodeId: 'b' }), two], [one.id]), `${one.id},${two.id}`)
 })
 
+test("a task that exits with 0 during a node's turn is no regression, but one that fails is", async () => {
+  const sinceMs = Number.MAX_SAFE_INTEGER
+  const turn = { nodeId: 'a', sinceMs, running: { web: 2 }, faults: [] }
+  const isRegression = async (state: TaskState, appliedAtMs: number): Promise<boolean> => {
+    const tasks = [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'a', status: { state, appliedAtMs } })]
+    const ask = await factsOf({ services: [web], tasks })
+    return ask((facts) => facts.findRegression(turn, MachineReport.create({ nodeId: 'a' }))) !== ''
+  }
+  assert.equal(await isRegression(TaskState.COMPLETE, sinceMs), false)
+  assert.equal(await isRegression(TaskState.COMPLETE, sinceMs - 1), true)
+  assert.equal(await isRegression(TaskState.FAILED, sinceMs), true)
+})
+
 test('a reboot waits while a copy of a volume on the node is behind', async () => {
   for (const current of [true, false]) {
     const volumes = [

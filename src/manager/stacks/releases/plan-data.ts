@@ -9,7 +9,7 @@ import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
 import { listHiddenFolders, type IsEmpty } from '../../volumes/index.ts'
-import { compareImages, formatImage, imageOf, isOtherServer, returnsToItsFiles } from './databases.ts'
+import { compareImages, formatImage, imageOf, isOtherServer, mayPinOlderVersion, returnsToItsFiles } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { listReleases } from './records.ts'
 import { runsOnce, sharesData } from './specs.ts'
@@ -79,7 +79,7 @@ function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name
   if (order === 'older') {
     const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
     draft.questions.push({ ID: `older-database:${name}`, Text })
-  } else if (order === 'other-repository') {
+  } else if (order === 'other-repository' || mayPinOlderVersion(draft.writer.view, spec, old)) {
     const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
     draft.questions.push({ ID: `other-database:${name}`, Text })
   }

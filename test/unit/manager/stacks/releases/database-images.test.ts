@@ -33,3 +33,18 @@ test("another repository for a database's image needs consent, and a rollback le
   await scene.deploy(toRollback(1))
   assert.equal(scene.imageOf('shop_db'), 'pgvector:0.8.0-pg17')
 })
+
+for (const [from, to, asks] of [
+  ['mysql:latest', 'mysql:8.0', true],
+  ['mysql:8', 'mysql:8.0', true],
+  ['mysql:8', 'mysql:9.1', false],
+  ['mysql:8.0', 'mysql:latest', false],
+] as const)
+  test(`a release from ${from} to ${to} ${asks ? 'needs' : 'needs no'} consent`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { db: { image: from, folder: '/srv/db' } } })
+    const next = toRequest({ services: { db: { image: to, folder: '/srv/db' } } })
+    if (asks) await assert.rejects(scene.begin(next), { code: 'not-confirmed' })
+    await scene.deploy({ ...next, confirmed: asks ? ['other-database:shop_db'] : [] })
+    assert.equal(scene.imageOf('shop_db'), to)
+  })
