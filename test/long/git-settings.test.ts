@@ -1,5 +1,6 @@
 /** The flags of a stack that follows a repository, who may use them, and what its previews may take. One node. */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import type { ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
@@ -94,6 +95,18 @@ test("--git-admin allows privileges, but not for a preview or with a deployer's 
   assert.match((await scene.push('agent', {}, 'p')).Error ?? '', /only an admin may/)
   const attack = 'essaim stack env set agent RUN=id'
   assert.match(await errorOf(attack, 'mallory'), /may not change the variables of agent/)
+})
+
+test('a commit of the branch #12-fix is deployed, although its first reader is killed', async () => {
+  const branch = '#12-fix'
+  scene.commit('killed', idle(), branch)
+  await scene.run(`essaim stack grant killed --image base; essaim stack deploy ${scene.flags('killed', `#${branch}`)} killed`)
+  const pushed = scene.push('killed', idle('user: a'), branch)
+  const isReader = (pid: number): boolean => /^[^\0]*node\0.*git-job/s.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8'))
+  process.kill(await eventually('the reader', async () => scene.host.host.pids().find(isReader)), 'SIGKILL')
+  const { Commit, Error = '' } = await pushed
+  assert.match(Error, /its process was killed/)
+  await scene.until('killed', branch, (each) => each.Commit === Commit && each.State === 'complete')
 })
 
 test('a commit that needs consent is refused, and --confirm deploys it', async () => {
