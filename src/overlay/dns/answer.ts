@@ -7,12 +7,12 @@ import { unlessMalformed } from '../../shared/base/errors.ts'
 import { formatAddress, parseAddress } from '../../shared/ipam/cidr.ts'
 import { formatAddress6, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 import type { NameTable } from './names.ts'
+import { truncateResponse } from './truncation.ts'
 import type { SandboxRecord } from '../plan/model.ts'
 
 const AUTHORITATIVE = 1 << 10
 const RECURSION_DESIRED = 1 << 8
 const RECURSION_AVAILABLE = 1 << 7
-const TRUNCATED = 1 << 9
 const NXDOMAIN = 3
 const SERVFAIL = 2
 const NOTIMP = 4
@@ -30,6 +30,9 @@ const QUERY_BYTES = 1_232
 /** A query has one question, and perhaps options and a signature. Each further name could take 127 steps to decode. */
 const QUERY_RECORDS = 4
 const HEADER_BYTES = 12
+const ANSWER_COUNT_OFFSET = 6
+/** A compressed name (RFC 1035, 4.1.4). */
+const POINTER_TO_QUESTION = Buffer.of(0xc0, HEADER_BYTES)
 const REVERSE = '.in-addr.arpa'
 const REVERSE6 = '.ip6.arpa'
 
@@ -91,23 +94,24 @@ function reply(query: DecodedPacket, answers: Answer[], rcode: number): Packet {
   return { type: 'response', id: query.id ?? 0, flags, questions: query.questions ?? [], answers }
 }
 
-/**
- * Encodes an answer. If it is too long for the client's UDP datagram, it is truncated and marked, so that the client
- * retries over TCP. There, it is truncated only if it is longer than any DNS message can be.
- */
+/** Encodes an answer whose records all have the name of its question, and fits it to the client. */
 export function encodeAnswer(packet: Packet, query: DecodedPacket, transport: 'udp' | 'tcp'): Buffer {
-  const whole = encode(packet)
+  const { answers = [] } = packet
+  const start = encode({ ...packet, answers: [] })
+  start.writeUInt16BE(answers.length, ANSWER_COUNT_OFFSET)
+  // The library compresses no names. With pointers, about 29 addresses fit into a plain datagram, as with dockerd.
+  const records = answers.flatMap((answer) => {
+    const withRootName = encode({ answers: [{ ...answer, name: '.' }] })
+    return [POINTER_TO_QUESTION, withRootName.subarray(HEADER_BYTES + 1)]
+  })
+  return fitAnswer(Buffer.concat([start, ...records]), query, transport)
+}
+
+/** Truncates an encoded answer to the size that the client accepts. Some upstream servers ignore that size. */
+export function fitAnswer(answer: Buffer, query: DecodedPacket, transport: 'udp' | 'tcp'): Buffer {
   const options = query.additionals?.find((record) => record.type === 'OPT')
-  const limit =
-    transport === 'tcp' ? TCP_BYTES : Math.max(PLAIN_UDP_BYTES, options?.type === 'OPT' ? options.udpPayloadSize : 0)
-  if (whole.length <= limit) return whole
-  const flags = (packet.flags ?? 0) | TRUNCATED
-  // Names are not compressed, so the number of answers that fit depends on their names. Halving finds it in a few
-  // rounds.
-  for (let count = packet.answers?.length ?? 0; ; count >>= 1) {
-    const cut = encode({ ...packet, flags, answers: (packet.answers ?? []).slice(0, count) })
-    if (cut.length <= limit || count === 0) return cut
-  }
+  const udpBytes = Math.max(PLAIN_UDP_BYTES, options?.type === 'OPT' ? options.udpPayloadSize : 0)
+  return truncateResponse(answer, transport === 'tcp' ? TCP_BYTES : udpBytes)
 }
 
 /**

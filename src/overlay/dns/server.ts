@@ -13,7 +13,7 @@ import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { drained } from '../../shared/base/streams.ts'
 import type { SandboxRecord } from '../plan/model.ts'
-import { answerLocally, encodeAnswer, parseQuery, serverFailure } from './answer.ts'
+import { answerLocally, encodeAnswer, fitAnswer, parseQuery, serverFailure } from './answer.ts'
 import { Forwarder, toFrame, DnsFrameReader, type DnsTransport } from './forwarder.ts'
 import type { NameTable } from './names.ts'
 
@@ -150,7 +150,7 @@ export class DnsServer {
       const forwarded = await this.#forwarder.forward(containerId, message, servers, transport, (server) =>
         this.#source.sourceFor?.(sandbox, server),
       )
-      send(forwarded ?? encodeAnswer(serverFailure(query), query, transport))
+      send(forwarded ? fitAnswer(forwarded, query, transport) : encodeAnswer(serverFailure(query), query, transport))
     } catch (thrown) {
       this.#logger.debug({ container: containerId, reason: messageOf(thrown) }, 'DNS query failed')
     }

@@ -14,10 +14,10 @@ function answer(message: Buffer, transport: 'udp' | 'tcp'): Buffer {
   const known: Answer[] =
     name === 'www.example.com'
       ? [a('203.0.113.5')]
-      : name === 'big.example.com'
+      : ['big.example.com', 'oversized.example.com'].includes(name)
         ? Array.from({ length: MANY }, (_, index) => a(`203.0.113.${index + 1}`))
         : []
-  const truncated = transport === 'udp' && known.length === MANY
+  const truncated = transport === 'udp' && name === 'big.example.com'
   const flags = (known.length === 0 ? 3 : 0) | (truncated ? 1 << 9 : 0) | (1 << 7)
   return encode({
     type: 'response',

@@ -6,7 +6,7 @@ import { describe, it } from 'node:test'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { decode, encode, type DecodedPacket } from 'dns-packet'
-import { answerLocally, encodeAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
+import { answerLocally, encodeAnswer, fitAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
 import { DnsServer } from '../../../src/overlay/dns/server.ts'
 import { Forwarder, toFrame, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
@@ -439,8 +439,32 @@ describe('the protocol', () => {
     const packet = { ...serverFailure(query), flags: 0, answers }
     const udp = decode(encodeAnswer(packet, query, 'udp'))
     assert.equal(udp.flag_tc, true)
+    assert.deepEqual(udp.answers?.map(({ name }) => name), Array(30).fill('many'))
     assert.ok(encodeAnswer(packet, query, 'udp').length <= 512)
     assert.equal(decode(encodeAnswer(packet, query, 'tcp')).answers?.length, 100)
+  })
+
+  it('an upstream answer that is cut at any byte keeps its complete records, and is marked as truncated', () => {
+    const questions = [{ type: 'A' as const, name: 'www.example.com' }]
+    const query = decode(encode({ type: 'query', questions }))
+    const whole = encode({
+      type: 'response',
+      questions,
+      answers: [
+        { type: 'CNAME', name: 'www.example.com', data: 'example.com' },
+        { type: 'A', name: 'example.com', data: '192.0.2.1' },
+      ],
+      authorities: [{ type: 'NS', name: 'example.com', data: 'ns.example.com' }],
+    })
+    assert.deepEqual(fitAnswer(whole, query, 'udp'), whole)
+    const counts = new Set<number>()
+    for (let length = 12; length < whole.length; length += 1) {
+      const { flag_tc: isTruncated, answers = [] } = decode(fitAnswer(whole.subarray(0, length), query, 'udp'))
+      assert.ok(isTruncated)
+      assert.deepEqual(answers, decode(whole).answers?.slice(0, answers.length))
+      counts.add(answers.length)
+    }
+    assert.deepEqual([...counts], [0, 1, 2])
   })
 
   it('the DNS server parses framed messages that are split at any byte', () => {
