@@ -35,6 +35,8 @@ export interface CacheRequest {
   readonly mode: number
   readonly uid: number
   readonly gid: number
+  /** Fills a new cache's directory. */
+  readonly seed?: (folder: string) => Promise<void>
 }
 
 interface CacheFacts {
@@ -69,6 +71,7 @@ export class CacheFolders {
   /** Number of users of each folder. */
   readonly #users = new Map<string, number>()
   readonly #locks = new KeyedQueue()
+  readonly #seeding = new KeyedQueue()
   readonly #bootId: string
   /** Undefined unless the folders outlive this process. */
   #syncing: Promise<void> | undefined
@@ -165,7 +168,10 @@ export class CacheFolders {
     }
     try {
       if (request.holds === 'context' && !this.#isReusable(name)) await this.#remove(name)
-      this.#recordUse(name, id, request)
+      await this.#seeding.run(name, async () => {
+        await this.#maybeSeed(name, request)
+        this.#recordUse(name, id, request)
+      })
       if (request.holds === 'context') await this.#removeOldContexts()
       else await this.#syncMark(name)
     } catch (error) {
@@ -231,6 +237,20 @@ export class CacheFolders {
     const away = join(this.#root, `${newLocalId()}${REMOVING_SUFFIX}`)
     renameSync(join(this.#root, name), away)
     await deleteTree(away)
+  }
+
+  /** A cache exists once it has its `cache.json`, so an interrupted copy is made again. */
+  async #maybeSeed(name: string, { seed }: CacheRequest): Promise<void> {
+    if (seed === undefined || this.#facts(name) !== undefined) return
+    await this.#remove(name)
+    const folder = join(this.#root, name, 'data')
+    mkdirSync(folder, { recursive: true })
+    try {
+      await seed(folder)
+    } catch (error) {
+      await this.#remove(name)
+      throw error
+    }
   }
 
   /** Creates the folder if it is new, and updates its `cache.json`. */

@@ -10,7 +10,7 @@ import type { Readable } from 'node:stream'
 import { parseMode } from '../../shared/dockerfile/index.ts'
 import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { entriesTar } from '../../runtime/layers/index.ts'
-import {
+import { attributeNames, isAcl,
   entriesBelow,
   OPEN_FOLDER,
   openFolderAt,
@@ -50,7 +50,10 @@ export function copyAsLayer(
   // In a layer, a folder would replace a link on the way to the destination.
   const fd = withRoot(tree, (root) => openFolderAt(root, prefix))
   if (fd === undefined) return undefined
-  closeSync(fd)
+  using opened = new DisposableStack()
+  opened.adopt(fd, closeSync)
+  // Only real copies inherit the destination's default ACL.
+  if (attributeNames(fd).some(isAcl)) return undefined
   return entriesTar(openSync(tree, OPEN_FOLDER), async function* (root) {
     yield* foldersTo(root, prefix)
     yield* copiesOf(first.source.folder, names, prefix, options)

@@ -7,6 +7,7 @@ import { runCopyJob, toCopyError, type CopiedFiles, type CopyJobOptions } from '
 import { decompress, extract, TarParser } from '../../runtime/layers/index.ts'
 import type { Owner } from '../../runtime/tree/index.ts'
 import type { FolderMapping } from '../../runtime/userns/index.ts'
+import { TAR_ATTRIBUTE_OPTIONS } from '../../runtime/tree/index.ts'
 
 export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
@@ -26,9 +27,7 @@ export interface CopyInstructionOptions {
 
 const EXTRACT_OPTIONS = [
   '--same-owner',
-  '--xattrs',
-  '--xattrs-include=security.capability',
-  '--xattrs-include=user.*',
+  ...TAR_ATTRIBUTE_OPTIONS,
   '--delay-directory-restore',
   '--warning=no-timestamp',
   '--warning=no-unknown-keyword',

@@ -1,7 +1,7 @@
 /** Prepares the mounts of `RUN --mount`. */
 import { isUtf8 } from 'node:buffer'
 import { closeSync, lstatSync, chmodSync, chownSync, mkdtempSync, openSync } from 'node:fs'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, relative } from 'node:path'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Mount } from '../../shared/api-types/containers.ts'
@@ -12,6 +12,8 @@ import { OPEN_FOLDER } from '../../runtime/tree/index.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { CacheRequest } from './cache-folders.ts'
 import type { BuildRequest, SshAgent } from './contract.ts'
+import { copyInto } from './copy.ts'
+import { findSource, type CopySource } from './files.ts'
 import type { StageParts } from './parts.ts'
 
 export interface PreparedMounts extends Disposable {
@@ -110,9 +112,10 @@ async function agentMount(
 
 async function prepare(
   requested: RunMount,
-  { request, images, caches, treeOf, remapping, signal }: StageParts,
+  parts: StageParts,
   releases: (() => void)[],
 ): Promise<Mount> {
+  const { request, images, caches, treeOf, remapping, signal } = parts
   const { type, target } = requested
   if (type === 'tmpfs')
     return {
@@ -122,7 +125,9 @@ async function prepare(
       TmpfsOptions: { SizeBytes: requested.size, Options: [['exec']] },
     }
   if (type === 'cache') {
-    const { folder, release } = await caches.take(toCacheRequest(requested, request), signal)
+    const empty = toCacheRequest(requested, request)
+    const cache = requested.from === '' ? empty : await withSeed(empty, requested, parts)
+    const { folder, release } = await caches.take(cache, signal)
     releases.push(release)
     return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
   }
@@ -143,6 +148,34 @@ function toCacheRequest({ id, sharing, mode, uid, gid }: RunMount, request: Buil
   const access = mode === 0o755 && uid === 0 && gid === 0 ? '' : `${uid}:${gid} ${mode.toString(8)}`
   const name = [namespace, id, access].filter((part) => part !== '').join(' ')
   return { id: name, sharing, mode, uid, gid, scope: request.confinement?.scope }
+}
+
+/** Finds the files that `from` and `source` of a mount name. @throws invalid-argument `no-such-source` */
+export async function findMountSource({ from, source }: RunMount, parts: StageParts): Promise<CopySource> {
+  return await findSource(await parts.treeOf(from), source, {
+    instruction: 'RUN',
+    excluded: [],
+    parents: false,
+    owners: true,
+    isMount: true,
+    isImage: parts.isImage(from),
+    signal: parts.signal,
+  })
+}
+
+/** Makes a cache start as a copy of its source. As in BuildKit, other source files give another cache. */
+async function withSeed(cache: CacheRequest, mount: RunMount, parts: StageParts): Promise<CacheRequest> {
+  const { treeOf, sandboxMapping: mapping, scratch, signal } = parts
+  const source = await findMountSource(mount, parts)
+  if (!source.isFolder) throw invalidArgument('no-such-source', `RUN failed: the source ${mount.source} of a cache must be a directory`)
+  const seed = async (target: string): Promise<void> => {
+    const folder = join(await treeOf(mount.from, 'sandbox'), relative(await treeOf(mount.from), source.folder))
+    using mapped = mapping?.mapFolders()
+    const options = { instruction: 'RUN', owner: undefined, keepsOwners: true, chmod: '', mapping, scratch, signal }
+    await copyInto(mapped?.place(target) ?? target, { ...source, folder }, '/', options)
+  }
+  const { uid, gid, mode } = lstatSync(source.folder)
+  return { ...cache, id: `${cache.id} from ${source.hash}`, uid, gid, mode: mode & 0o7777, seed }
 }
 
 /** Connections to an SSH agent beyond this number are closed at once. Each running ssh needs one. */

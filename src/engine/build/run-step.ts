@@ -16,10 +16,10 @@ import {
 } from '../../shared/dockerfile/index.ts'
 import type { ChangedFolder } from '../../runtime/layers/contract.ts'
 import type { BuildRequest } from './contract.ts'
-import { digestOfSources, findSource } from './files.ts'
+import { digestOfSources } from './files.ts'
 import { listMountPoints, removeMountPoints } from './mount-points.ts'
 import type { StageParts } from './parts.ts'
-import { prepareMounts } from './run-mounts.ts'
+import { findMountSource, prepareMounts } from './run-mounts.ts'
 import { runCommand } from './run.ts'
 
 export type RunInstruction = Extract<Instruction, { readonly is: 'RUN' }>
@@ -102,22 +102,16 @@ function readMounts(instruction: RunInstruction, { expand }: RunScope): readonly
 }
 
 function withAbsoluteTarget(mount: RunMount, { WorkingDir }: ImageConfig): RunMount {
-  return mount.target === '' ? mount : { ...mount, target: resolvePath(WorkingDir ?? '/', mount.target) }
+  if (mount.target === '') return mount
+  const target = resolvePath(WorkingDir ?? '/', mount.target)
+  if (target === '/') throw invalidArgument('bad-instruction', 'invalid mount target "/": name a target, or set WORKDIR')
+  return { ...mount, target }
 }
 
-/** Returns the digest of a bind mount's files for the history, so that a step with other files is not reused. */
-async function describeFiles({ type, from, source }: RunMount, parts: StageParts): Promise<string> {
-  if (type !== 'bind') return ''
-  const found = await findSource(await parts.treeOf(from), source, {
-    instruction: 'RUN',
-    excluded: [],
-    parents: false,
-    owners: true,
-    isMount: true,
-    isImage: parts.isImage(from),
-    signal: parts.signal,
-  })
-  return ` (${digestOfSources([found])})`
+/** Returns the digest of a mount's files for the history, so that a step with other files is not reused. */
+async function describeFiles(mount: RunMount, parts: StageParts): Promise<string> {
+  if (mount.type !== 'bind' && mount.from === '') return ''
+  return ` (${digestOfSources([await findMountSource(mount, parts)])})`
 }
 
 /** Sets `SSH_AUTH_SOCK`, and removes the engine's `HOSTNAME`, unless the Dockerfile sets them. */

@@ -7,7 +7,7 @@
 import { closeSync, fstatSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import {
+import { isAcl,
   entriesBelow,
   keptAttributes,
   openContent,
@@ -34,6 +34,7 @@ export interface PackOptions {
 interface LayerOptions extends PackOptions {
   /** Converts the whiteouts of overlayfs to those of the OCI image specification. */
   readonly isLayer?: boolean
+  readonly keepsAcls?: boolean
 }
 
 /** Large chunks need few system calls, here and in the client. */
@@ -54,7 +55,7 @@ export function folderTar(folder: string, options: PackOptions = {}): Readable {
 
 /** Packs the upper folder of an overlayfs as a layer. */
 export function layerTar(upperDir: string): Readable {
-  return pack(openSealed(upperDir, 'read'), entriesBelow, { isLayer: true })
+  return pack(openSealed(upperDir, 'read'), entriesBelow, { isLayer: true, keepsAcls: true })
 }
 
 /**
@@ -78,7 +79,7 @@ export function entryTar(fd: number, name: string, options: PackOptions): Readab
  * @param fd a descriptor that is passed to `entries`, and that the stream closes
  */
 export function entriesTar(fd: number, entries: (fd: number) => AsyncIterable<TreeEntry>): Readable {
-  return pack(fd, entries, {})
+  return pack(fd, entries, { keepsAcls: true })
 }
 
 function pack(fd: number, entries: (fd: number) => AsyncIterable<TreeEntry>, options: LayerOptions): Readable {
@@ -138,6 +139,7 @@ class Packer {
     if (this.#options.isLayer && isWhiteout(stats)) return whiteout(path)
     const first = this.#firstPath(entry)
     const type = first === undefined ? toType(stats) : 'hardlink'
+    const attributes = type === 'file' || type === 'folder' ? keptAttributes(fd) : []
     return {
       path,
       type,
@@ -147,7 +149,7 @@ class Packer {
       owner: this.#options.owner?.(stats) ?? stats,
       linkPath: first ?? (type === 'symlink' ? readLink(fd).toString('latin1') : ''),
       device: stats.rdev,
-      attributes: type === 'file' || type === 'folder' ? keptAttributes(fd) : [],
+      attributes: attributes.filter(([name]) => this.#options.keepsAcls === true || !isAcl(name)),
     }
   }
 

@@ -9,7 +9,7 @@ import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import {
+import { isAcl,
   ENTRIES_AT_ONCE,
   FileWriter,
   KEPT_ATTRIBUTE,
@@ -233,7 +233,7 @@ class EntryWriter {
     if (!isLink) {
       // After the owner: changing the owner clears the setuid bit and capabilities.
       calls.chmod(fd, mode & 0o7777)
-      for (const [name, value] of attributes) if (KEPT_ATTRIBUTE.test(name)) setAttribute(fd, name, value)
+      for (const [name, value] of attributes) if (KEPT_ATTRIBUTE.test(name) && !isAcl(name)) setAttribute(fd, name, value)
     }
     calls.utimes(fd, mtime, mtime)
   }

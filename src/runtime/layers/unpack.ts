@@ -5,6 +5,7 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { extract } from './extract.ts'
 import type { TarHeader } from './tar/parser.ts'
 import { applyWhiteouts, parseWhiteout, type Whiteout } from './whiteouts.ts'
+import { TAR_ATTRIBUTE_OPTIONS } from '../tree/index.ts'
 
 export interface UnpackRequest {
   /** The layer's archive, compressed or not. */
@@ -33,9 +34,7 @@ const MOST_WHITEOUT_CHARACTERS = 64 << 20
 
 const LAYER_OPTIONS = [
   '--same-owner',
-  '--xattrs',
-  '--xattrs-include=security.capability',
-  '--xattrs-include=user.*',
+  ...TAR_ATTRIBUTE_OPTIONS,
   '--delay-directory-restore',
   '--exclude=.wh.*',
   '--warning=no-timestamp',

@@ -1,6 +1,6 @@
 /** Copies owner, permissions, times and extended attributes between open files. */
 import { chmodSync, chownSync, fchmodSync, fchownSync, fstatSync, futimesSync, utimesSync, type Stats } from 'node:fs'
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument, unlessErrno } from '../../shared/base/errors.ts'
 import { attributeNames, getAttribute, setAttribute, setTimes } from './syscalls.ts'
 
 export interface Owner {
@@ -19,7 +19,15 @@ export interface AttributeOptions {
  * Extended attributes that are copied, packed and unpacked. Others belong to the filesystem (`trusted.overlay.*`) or
  * the host (`security.selinux`).
  */
-export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.)/
+export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.|system\.posix_acl_(access|default)$)/
+/** Options that make GNU tar extract the same attributes. */
+export const TAR_ATTRIBUTE_OPTIONS = [
+  '--xattrs',
+  ...['security.capability', 'user.*', 'system.posix_acl_*'].map((name) => `--xattrs-include=${name}`),
+]
+
+/** Layers keep ACLs. The archives of `docker cp` and `export` do not: nothing maps the user ids in an ACL. */
+export const isAcl = (name: string): boolean => name.startsWith('system.posix_acl_')
 
 /** Calls that change a file which is open for reading or writing. */
 export const ON_FILE = { chown: fchownSync, chmod: fchmodSync, utimes: futimesSync }
@@ -75,7 +83,8 @@ export function copyAttributes(from: number, to: number, facts: Stats, options: 
   if (!facts.isSymbolicLink()) {
     // After the owner: changing the owner clears the setuid bit and capabilities.
     calls.chmod(to, options.mode?.(facts.mode) ?? facts.mode & 0o7777)
-    for (const [name, value] of keptAttributes(from)) setAttribute(to, name, value)
+    // The kernel refuses an ACL with an id that this user namespace lacks. Such a file keeps only its mode.
+    for (const [name, value] of keptAttributes(from)) unlessErrno(isAcl(name) ? ['EINVAL'] : [], () => setAttribute(to, name, value))
   }
   const { atimeNs, mtimeNs } = fstatSync(from, { bigint: true })
   setTimes(to, atimeNs, mtimeNs)

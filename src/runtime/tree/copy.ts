@@ -44,7 +44,7 @@ const MAX_DEPTH = 2_048
 
 /**
  * Copies the content of one open folder into another: files, folders, links, pipes and devices. Keeps owners,
- * permissions, times, capabilities, `user.*` attributes, hard links and holes. Skips sockets. Replaces existing files
+ * permissions, times, capabilities, ACLs, `user.*` attributes, hard links and holes. Skips sockets. Replaces existing files
  * and merges folders.
  *
  * @throws invalid-argument `overwrite-refused`, `tree-too-deep`; conflict `replaced-meanwhile`; the system's error

@@ -1,7 +1,7 @@
 /** Parses and validates `RUN --mount=type=…`. */
 import { sizeBytes } from '../base/units.ts'
 import { splitCleanPath } from '../base/clean-path.ts'
-import { invalidArgument, notImplemented } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { csvFields } from '../syntax/csv.ts'
 
 export interface RunMount {
@@ -10,7 +10,7 @@ export interface RunMount {
   readonly target: string
   /** Name of the variable that gets a secret. '' for none. */
   readonly variable: string
-  /** Stage or image; '' for the build context. */
+  /** Stage or image; '' for the build context, or for a cache that starts empty. */
   readonly from: string
   readonly source: string
   readonly readOnly: boolean
@@ -28,7 +28,7 @@ export interface RunMount {
 
 const KEYS: Readonly<Record<RunMount['type'], readonly string[]>> = {
   bind: ['target', 'from', 'source', 'readonly'],
-  cache: ['target', 'id', 'sharing', 'mode', 'uid', 'gid', 'readonly'],
+  cache: ['target', 'from', 'source', 'id', 'sharing', 'mode', 'uid', 'gid', 'readonly'],
   tmpfs: ['target', 'size'],
   secret: ['target', 'id', 'env', 'required', 'mode', 'uid', 'gid'],
   ssh: ['target', 'id', 'required', 'mode', 'uid', 'gid'],
@@ -59,7 +59,7 @@ export function readMountFields(text: string): Fields {
  *
  * @param text value with its variables expanded
  * @param index position among the instruction's mounts of type ssh
- * @throws invalid-argument `bad-instruction`; not-implemented `no-cache-source`
+ * @throws invalid-argument `bad-instruction`
  */
 export function readMount(text: string, index = 0): RunMount {
   // An argument without a value leaves a field empty, which means its default.
@@ -68,7 +68,7 @@ export function readMount(text: string, index = 0): RunMount {
   const id = given.get('id') ?? (type === 'secret' ? given.get('source') : undefined)
   const isOnlyVariable = given.has('env') && id !== undefined
   const target = given.get('target') ?? (isOnlyVariable ? '' : defaultTarget(type, id, index))
-  if (target === undefined) throw bad(`--mount=${text} needs ${type === 'secret' ? 'an id' : 'a target'}`)
+  if (target === undefined) throw bad(`--mount=${text} needs an id`)
   const sharing = given.get('sharing')?.toLowerCase() ?? 'shared'
   if (sharing !== 'shared' && sharing !== 'private' && sharing !== 'locked')
     throw bad(`unsupported sharing value "${sharing}" (allowed: shared, private, locked)`)
@@ -92,11 +92,8 @@ export function readMount(text: string, index = 0): RunMount {
 function checkedType(given: Fields, text: string): RunMount['type'] {
   const type = given.get('type')?.toLowerCase() ?? 'bind'
   if (!isKnown(type)) throw bad(`invalid mount type "${type}" (allowed: ${Object.keys(KEYS).join(', ')})`)
-  if (type === 'cache' && (given.has('from') || given.has('source')))
-    throw notImplemented(
-      'no-cache-source',
-      'from and source of a cache mount are not supported: mount the files with type=bind, and copy them in the command',
-    )
+  if (type === 'cache' && !given.has('from') && splitCleanPath(given.get('source') ?? '').length > 0)
+    throw bad(`--mount=${text} has a source, and so needs from`)
   for (const name of given.keys()) {
     if (!TOLERATED.includes(name) && !KEYS[type].includes(name))
       throw bad(`unexpected key '${name}' in '${text}' (a ${type} mount takes ${KEYS[type].join(', ')})`)
@@ -108,7 +105,9 @@ const lastName = (path: string): string => splitCleanPath(path).at(-1) ?? ''
 
 function defaultTarget(type: RunMount['type'], id: string | undefined, index: number): string | undefined {
   if (type === 'ssh') return `/run/buildkit/ssh_agent.${index}`
-  return type === 'secret' && id !== undefined ? `/run/secrets/${lastName(id)}` : undefined
+  // As in BuildKit, the working directory.
+  if (type !== 'secret') return '.'
+  return id === undefined ? undefined : `/run/secrets/${lastName(id)}`
 }
 
 function defaultId(type: RunMount['type'], target: string): string {

@@ -213,6 +213,6 @@ export function listReads(instruction: Instruction): readonly Read[] {
 function listMountReads(text: string): readonly Read[] {
   const fields = readMountFields(text)
   const type = fields.get('type') ?? 'bind'
-  if (type.toLowerCase() !== 'bind' && !isExpanded(type)) return []
+  if (type.toLowerCase() !== 'bind' && !isExpanded(type) && !fields.get('from')) return []
   return [{ from: fields.get('from') ?? '', path: fields.get('source') ?? '/' }]
 }

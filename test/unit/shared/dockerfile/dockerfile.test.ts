@@ -218,8 +218,7 @@ describe('mounts of RUN', () => {
   })
   for (const [text, message] of [
     ['type=secret', '--mount=type=secret needs an id'],
-    ['type=cache,target=/c,from=a', /^from and source of a cache mount are not supported/],
-    ['type=cache', '--mount=type=cache needs a target'],
+    ['type=cache,target=/c,source=a', /has a source, and so needs from$/],
     [
       'type=tmpfs,target=/a,from=b',
       "unexpected key 'from' in 'type=tmpfs,target=/a,from=b' (a tmpfs mount takes target, size)",
