@@ -222,9 +222,14 @@ export class ClusterProgrammer {
 }
 
 /** Returns the addresses of endpoints that were serving before and are not any more. */
-function findMoves(before: ClusterNetworkState | undefined, next: ClusterNetworkState | undefined): Omit<FlowsToEnd, 'dead'> {
+function findMoves(
+  before: ClusterNetworkState | undefined,
+  next: ClusterNetworkState | undefined,
+): Omit<FlowsToEnd, 'dead'> {
   const now = new RecordSet(['networkId', 'address'], endpointsOfChangedNetworks(next, before))
-  const left = [...endpointsOfChangedNetworks(before, next)].filter((each) => each.serving && now.get(each)?.serving !== true)
+  const left = [...endpointsOfChangedNetworks(before, next)].filter(
+    (each) => each.serving && now.get(each)?.serving !== true,
+  )
   return {
     moved: left.flatMap((each) => addressesOf(before, each)),
     silent: left.filter((each) => now.get(each)?.silent === true).flatMap((each) => addressesOf(before, each)),

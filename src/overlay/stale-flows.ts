@@ -28,7 +28,11 @@ export interface StaleFlowsComponents {
 export class StaleFlows {
   readonly #components: StaleFlowsComponents
   /** Each address has the revision that added it. Its flows may only end once the rules of that revision are in place. */
-  readonly #addresses: Readonly<Record<Kind, Map<string, number>>> = { dead: new Map(), moved: new Map(), silent: new Map() }
+  readonly #addresses: Readonly<Record<Kind, Map<string, number>>> = {
+    dead: new Map(),
+    moved: new Map(),
+    silent: new Map(),
+  }
   #revision = 0
   #programmedRevision = 0
   #search: Promise<void> | undefined
@@ -45,10 +49,12 @@ export class StaleFlows {
   /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
   add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined): void {
     this.#revision += 1
-    for (const kind of KINDS) for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
+    for (const kind of KINDS)
+      for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
     const { dead } = this.#addresses
     if (dead.size === 0) return
-    for (const endpoint of cluster?.endpoints ?? []) for (const address of addressesOf(cluster, endpoint)) dead.delete(address)
+    for (const endpoint of cluster?.endpoints ?? [])
+      for (const address of addressesOf(cluster, endpoint)) dead.delete(address)
   }
 
   /** Stores the flows up to a revision for a later process, and begins to end them. The next call retries a failure. */

@@ -3,7 +3,16 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import type { Host } from '../../deploy/hosts/index.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
-import { Capture, checkLargePackets, checkVirtualIp, checkVisits, deployWeb, fetchScript, IMAGE, SERVER } from '../kit/overlay-traffic.ts'
+import {
+  Capture,
+  checkLargePackets,
+  checkVirtualIp,
+  checkVisits,
+  deployWeb,
+  fetchScript,
+  IMAGE,
+  SERVER,
+} from '../kit/overlay-traffic.ts'
 
 const VPN = '192.168.200'
 /** As with Tailscale. */
@@ -27,7 +36,10 @@ async function moveBehindNat(machine: Host, router: Host): Promise<void> {
     ip address add 192.168.1.1/24 dev lan; ip link set lan up; sysctl -w net.ipv4.ip_forward=1
     nft 'table ip home { chain out { type nat hook postrouting priority 100; oifname eth0 masquerade random; }; }'`,
   )
-  await shell(machine, 'ip address add 192.168.1.2/24 dev eth0; ip link set eth0 up; ip route add default via 192.168.1.1')
+  await shell(
+    machine,
+    'ip address add 192.168.1.2/24 dev eth0; ip link set eth0 up; ip route add default via 192.168.1.1',
+  )
 }
 
 /** Creates wg0, and returns its public key. */
@@ -52,7 +64,10 @@ before(async () => {
     const address = `${VPN}.${2 + index}`
     await moveBehindNat(worker.host, await cluster.network.addHost(`router${index}`, 21 + index))
     await shell(hub.host, `wg set wg0 peer ${await startVpn(worker.host, address)} allowed-ips ${address}/32`)
-    await shell(worker.host, `wg set wg0 peer ${hubKey} endpoint ${hub.address}:51820 allowed-ips ${VPN}.0/24 persistent-keepalive 25`)
+    await shell(
+      worker.host,
+      `wg set wg0 peer ${hubKey} endpoint ${hub.address}:51820 allowed-ips ${VPN}.0/24 persistent-keepalive 25`,
+    )
     await worker.docker('swarm', 'join', '--advertise-addr', 'wg0', '--token', token, `${VPN}.1:2377`)
   }
   await deployWeb(cluster, hub)
@@ -67,7 +82,20 @@ test("overlays take the VPN's MTU, and carry large packets", () => checkLargePac
 
 test('an overlay with IPv6 works, although the VPN leaves less than the 1280 bytes that IPv6 needs', async () => {
   await hub.docker('network', 'create', '--driver', 'overlay', '--attachable', '--ipv6', 'six')
-  await w1.docker('run', '--detach', '--name', 'server', '--network', 'six', '--env', 'NODE=w1', IMAGE, 'sh', '-c', SERVER)
+  await w1.docker(
+    'run',
+    '--detach',
+    '--name',
+    'server',
+    '--network',
+    'six',
+    '--env',
+    'NODE=w1',
+    IMAGE,
+    'sh',
+    '-c',
+    SERVER,
+  )
   await w2.docker('run', '--detach', '--name', 'client', '--network', 'six', IMAGE)
   const format = '{{with .NetworkSettings.Networks.six}}[{{.GlobalIPv6Address}}] {{.IPAddress}}{{end}}'
   for (const address of (await w1.docker('inspect', '--format', format, 'server')).split(' ')) {

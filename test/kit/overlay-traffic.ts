@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import type { ContainerInspect, ContainerSummary } from '../../src/shared/api-types/containers.ts'
 import { eventually, runCommand, type TestCluster, type TestHost } from './cluster.ts'
 import { essaim } from './volumes.ts'
 
@@ -41,11 +42,15 @@ export interface WebTask {
 
 /** Waits for the task of `web` on a node. */
 export async function findWebTask(node: TestHost): Promise<WebTask> {
-  const findId = async () => (await node.docker('ps', '--quiet', '--filter', 'name=web.')) || undefined
+  // Each start of the docker client would take seconds on an emulated CPU.
+  const findId = async (): Promise<string | undefined> => {
+    const containers = (await node.api('GET', '/containers/json')).body as readonly ContainerSummary[]
+    return containers.find(({ Names }) => Names[0]?.startsWith('/web.'))?.Id
+  }
   const id = await eventually(`the task on ${node.name}`, findId, TIMEOUT_MS)
-  const format = '{{.State.Pid}} {{.NetworkSettings.Networks.back.IPAddress}}'
-  const [pid = '', address = ''] = (await node.docker('inspect', '--format', format, id)).split(' ')
-  const enter = ['nsenter', '--target', pid, '--net', '--mount']
+  const { State, NetworkSettings } = (await node.api('GET', `/containers/${id}/json`)).body as ContainerInspect
+  const address = NetworkSettings.Networks['back']?.IPAddress ?? ''
+  const enter = ['nsenter', '--target', String(State.Pid), '--net', '--mount']
   return { address, run: async (script) => (await node.host.run([...enter, '/bin/sh', '-c', script])).trim() }
 }
 

@@ -100,9 +100,12 @@ test("--git-admin allows privileges, but not for a preview or with a deployer's 
 test('a commit of the branch #12-fix is deployed, although its first reader is killed', async () => {
   const branch = '#12-fix'
   scene.commit('killed', idle(), branch)
-  await scene.run(`essaim stack grant killed --image base; essaim stack deploy ${scene.flags('killed', `#${branch}`)} killed`)
+  await scene.run(
+    `essaim stack grant killed --image base; essaim stack deploy ${scene.flags('killed', `#${branch}`)} killed`,
+  )
   const pushed = scene.push('killed', idle('user: a'), branch)
-  const isReader = (pid: number): boolean => /^[^\0]*node\0.*git-job/s.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8'))
+  const isReader = (pid: number): boolean =>
+    /^[^\0]*node\0.*git-job/s.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8'))
   process.kill(await eventually('the reader', async () => scene.host.host.pids().find(isReader)), 'SIGKILL')
   const { Commit, Error = '' } = await pushed
   assert.match(Error, /its process was killed/)

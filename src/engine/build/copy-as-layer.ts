@@ -10,7 +10,9 @@ import type { Readable } from 'node:stream'
 import { parseMode } from '../../shared/dockerfile/index.ts'
 import { openDestination } from '../../runtime/copy-jobs/index.ts'
 import { entriesTar } from '../../runtime/layers/index.ts'
-import { attributeNames, isAcl,
+import {
+  attributeNames,
+  isAcl,
   entriesBelow,
   OPEN_FOLDER,
   openFolderAt,

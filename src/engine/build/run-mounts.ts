@@ -110,11 +110,7 @@ async function agentMount(
   return { Type: 'bind', Source: path, Target: target }
 }
 
-async function prepare(
-  requested: RunMount,
-  parts: StageParts,
-  releases: (() => void)[],
-): Promise<Mount> {
+async function prepare(requested: RunMount, parts: StageParts, releases: (() => void)[]): Promise<Mount> {
   const { request, images, caches, treeOf, remapping, signal } = parts
   const { type, target } = requested
   if (type === 'tmpfs')
@@ -167,7 +163,8 @@ export async function findMountSource({ from, source }: RunMount, parts: StagePa
 async function withSeed(cache: CacheRequest, mount: RunMount, parts: StageParts): Promise<CacheRequest> {
   const { treeOf, sandboxMapping: mapping, scratch, signal } = parts
   const source = await findMountSource(mount, parts)
-  if (!source.isFolder) throw invalidArgument('no-such-source', `RUN failed: the source ${mount.source} of a cache must be a directory`)
+  if (!source.isFolder)
+    throw invalidArgument('no-such-source', `RUN failed: the source ${mount.source} of a cache must be a directory`)
   const seed = async (target: string): Promise<void> => {
     const folder = join(await treeOf(mount.from, 'sandbox'), relative(await treeOf(mount.from), source.folder))
     using mapped = mapping?.mapFolders()

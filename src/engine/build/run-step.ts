@@ -104,7 +104,8 @@ function readMounts(instruction: RunInstruction, { expand }: RunScope): readonly
 function withAbsoluteTarget(mount: RunMount, { WorkingDir }: ImageConfig): RunMount {
   if (mount.target === '') return mount
   const target = resolvePath(WorkingDir ?? '/', mount.target)
-  if (target === '/') throw invalidArgument('bad-instruction', 'invalid mount target "/": name a target, or set WORKDIR')
+  if (target === '/')
+    throw invalidArgument('bad-instruction', 'invalid mount target "/": name a target, or set WORKDIR')
   return { ...mount, target }
 }
 

@@ -123,7 +123,8 @@ function withDefaults(
     ipcMode: options.defaultIpcMode ?? 'private',
   })
   const hostConfig = { ...complete.hostConfig }
-  for (const key of ['NetworkMode', 'PidMode', 'IpcMode'] as const) hostConfig[key] = withContainerId(context.directory, hostConfig[key])
+  for (const key of ['NetworkMode', 'PidMode', 'IpcMode'] as const)
+    hostConfig[key] = withContainerId(context.directory, hostConfig[key])
   return { ...complete, hostConfig, endpoints: endpointsByName(options.plane, complete.endpoints) }
 }
 

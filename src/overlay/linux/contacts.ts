@@ -17,5 +17,7 @@ export function mayHaveFlows(socket: NetlinkSocket, { dead, moved, silent = [] }
   const matches = (key: Buffer): boolean =>
     (key[0] === IPPROTO_UDP ? udp : tcp).has(addressText(key.subarray(ADDRESS_OFFSET)))
   const families = new Set([...udp].map((address) => FAMILY_NUMBERS[isIpv6Text(address) ? 'ip6' : 'ip']))
-  return [...families].some((family) => readSetKeys(socket, family, CONTACTS.table, CONTACTS.set)?.some(matches) ?? true)
+  return [...families].some(
+    (family) => readSetKeys(socket, family, CONTACTS.table, CONTACTS.set)?.some(matches) ?? true,
+  )
 }

@@ -177,8 +177,13 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
   )
   // This chain is empty, but without it, incoming connections of different zones collide.
   builder.chain('e_zone_nat', [], 'type nat hook input priority 100')
-  builder.chain('e_return', [
+  builder.chain(
+    'e_return',
+    [
       // It would leave untranslated by the default route, and the visitor's reset would reach the task's socket.
       'ct state invalid meta l4proto tcp drop',
-      'ct mark != 0 meta mark set ct mark'], 'type route hook output priority -150')
+      'ct mark != 0 meta mark set ct mark',
+    ],
+    'type route hook output priority -150',
+  )
 }

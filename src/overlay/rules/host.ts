@@ -134,7 +134,10 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   )
   builder.chain(
     'e_local_out',
-    [DROP_STRAY_RESETS, ...['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`)],
+    [
+      DROP_STRAY_RESETS,
+      ...['oifname @e_overlays', IS_MARKED].map((isInto) => `${isInto} ${ip} daddr @e_dead goto e_reset`),
+    ],
     'type filter hook output priority 0',
   )
   builder.chain(

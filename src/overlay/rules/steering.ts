@@ -96,11 +96,7 @@ function addSides(builder: RulesetBuilder, input: SteeringInput, words: FamilyWo
     `ct direction original ${test(fromOverlay)} drop`,
     `ct direction reply ${test(toOverlay)} drop`,
   ]
-  builder.chain('e_inside', [
-    `${IS_FIRST} ${record(fromOverlay)}`,
-    ...guards(lacks),
-    ...refuseNodeProbes(input, words),
-  ])
+  builder.chain('e_inside', [`${IS_FIRST} ${record(fromOverlay)}`, ...guards(lacks), ...refuseNodeProbes(input, words)])
   builder.chain(
     'e_side',
     [

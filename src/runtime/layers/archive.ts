@@ -7,7 +7,8 @@
 import { closeSync, fstatSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { isAcl,
+import {
+  isAcl,
   entriesBelow,
   keptAttributes,
   openContent,

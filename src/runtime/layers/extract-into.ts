@@ -9,7 +9,8 @@ import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../../shared/base/allowance.ts'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import { isAcl,
+import {
+  isAcl,
   ENTRIES_AT_ONCE,
   FileWriter,
   KEPT_ATTRIBUTE,
@@ -201,7 +202,7 @@ class EntryWriter {
     }
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]
     if (kind === undefined) throw badArchive(header.path, `its type ${JSON.stringify(typeFlag)} is unknown`)
-    const { makeNode = makeNodeIn } = this.#options
+    const makeNode: NodeMaker = this.#options.makeNode ?? makeNodeIn
     if (kind === S_IFLNK) symlinkSync(Buffer.from(header.linkPath, 'latin1'), target)
     else await makeNode(folder, name, kind, device)
     const made = openSync(target, OPEN_PATH | O_NOFOLLOW)
@@ -233,7 +234,8 @@ class EntryWriter {
     if (!isLink) {
       // After the owner: changing the owner clears the setuid bit and capabilities.
       calls.chmod(fd, mode & 0o7777)
-      for (const [name, value] of attributes) if (KEPT_ATTRIBUTE.test(name) && !isAcl(name)) setAttribute(fd, name, value)
+      for (const [name, value] of attributes)
+        if (KEPT_ATTRIBUTE.test(name) && !isAcl(name)) setAttribute(fd, name, value)
     }
     calls.utimes(fd, mtime, mtime)
   }

@@ -84,7 +84,8 @@ export function copyAttributes(from: number, to: number, facts: Stats, options: 
     // After the owner: changing the owner clears the setuid bit and capabilities.
     calls.chmod(to, options.mode?.(facts.mode) ?? facts.mode & 0o7777)
     // The kernel refuses an ACL with an id that this user namespace lacks. Such a file keeps only its mode.
-    for (const [name, value] of keptAttributes(from)) unlessErrno(isAcl(name) ? ['EINVAL'] : [], () => setAttribute(to, name, value))
+    for (const [name, value] of keptAttributes(from))
+      unlessErrno(isAcl(name) ? ['EINVAL'] : [], () => setAttribute(to, name, value))
   }
   const { atimeNs, mtimeNs } = fstatSync(from, { bigint: true })
   setTimes(to, atimeNs, mtimeNs)

@@ -140,7 +140,7 @@ class TreeCopy {
       await this.#copyFile(source, facts, target, path)
       return
     }
-    const { makeNode = makeNodeIn } = this.#options
+    const makeNode: NodeMaker = this.#options.makeNode ?? makeNodeIn
     if (facts.isSymbolicLink()) symlinkSync(readLink(source), target)
     else await makeNode(to, name, facts.mode & S_IFMT, facts.rdev)
     const copy = openSync(target, OPEN_PATH | O_NOFOLLOW)

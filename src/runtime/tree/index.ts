@@ -11,7 +11,16 @@
  * open. To walk through a tree, or to append names to its path, open it with `sealTree` or `openSealed`.
  */
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
-export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH, isAcl, TAR_ATTRIBUTE_OPTIONS } from './attributes.ts'
+export {
+  copyAttributes,
+  readIdentity,
+  KEPT_ATTRIBUTE,
+  keptAttributes,
+  ON_FILE,
+  ON_PATH,
+  isAcl,
+  TAR_ATTRIBUTE_OPTIONS,
+} from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, resolveInRoot, type Trail } from './links.ts'
 export { ENTRIES_AT_ONCE, readEntries, toBytes, toText, within } from './names.ts'

@@ -10,5 +10,8 @@ export const IPV6_MIN_MTU = 1280
 export function checkIpv6Mtu(options: Readonly<Record<string, string>>): void {
   const mtu = Number(options[OPTION_MTU] ?? '')
   if (mtu > 0 && mtu < IPV6_MIN_MTU)
-    throw invalidArgument('network-option-invalid', `invalid value "${mtu}" for ${OPTION_MTU}: it must be at least ${IPV6_MIN_MTU} on a network with IPv6`)
+    throw invalidArgument(
+      'network-option-invalid',
+      `invalid value "${mtu}" for ${OPTION_MTU}: it must be at least ${IPV6_MIN_MTU} on a network with IPv6`,
+    )
 }

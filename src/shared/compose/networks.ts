@@ -68,7 +68,8 @@ const otherNames: Meaning = (service, name, { file, services, stack, running }) 
     change: `be restarted, and also answer to ${aliases.join(' and ')}`,
     keys: { networks: { ...networksOf(service), ...(Object.fromEntries(renamed) as Tree) } },
     // A service that has other names already would lose them if it stayed without the new ones.
-    isNewTo: (current) => [...current.aliases.values()].flat().every((alias) => known.includes(alias) && !aliases.includes(alias)),
+    isNewTo: (current) =>
+      [...current.aliases.values()].flat().every((alias) => known.includes(alias) && !aliases.includes(alias)),
   }
 }
 

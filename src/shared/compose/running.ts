@@ -55,7 +55,8 @@ export function toRunningService(spec: object, { networks }: RunningStack): Runn
   const { Name, Labels, Mode, TaskTemplate } = tree(spec)
   const { ContainerSpec, Networks, Placement } = tree(TaskTemplate)
   const attachments = listed(Networks).map(tree)
-  const networkOf = ({ Target }: Tree): string => networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? ''
+  const networkOf = ({ Target }: Tree): string =>
+    networks.find(({ Id }) => Id === Target)?.Name ?? parseText(Target) ?? ''
   return {
     name: String(Name),
     isJob: Object.keys(tree(Mode)).some((mode) => mode.endsWith('Job')),

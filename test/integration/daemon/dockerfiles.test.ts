@@ -44,20 +44,29 @@ WORKDIR /src
 RUN --mount=type=bind cat a.json >/bound
 RUN ${cache} echo more >>/cache/own
 RUN ${cache} cat /cache/* >/cached && stat -c '%n %a %u:%g' /cache /cache/* >>/cached`
-  const versions = ['a', 'changed'].map((text) => ({ files: { 'main/Dockerfile': { data }, 'main/a.json': { data: text } }, flags: [] }))
+  const versions = ['a', 'changed'].map((text) => ({
+    files: { 'main/Dockerfile': { data }, 'main/a.json': { data: text } },
+    flags: [],
+  }))
   assert.deepEqual(await judge.compare(versions, 'buildx'), ['same image', 'same image'])
 })
 
 test('later steps and stages see the same ACLs as with BuildKit', async () => {
   const programs = '/usr/bin/setfacl /usr/bin/getfacl'
-  await judge.importImage('acl:1', `mkdir -p dev proc sys etc; cp -L --parents ${programs} $(ldd /usr/bin/setfacl | grep -o '/[^ ]*') .`, ['ENV PATH=/bin:/usr/bin'])
+  await judge.importImage(
+    'acl:1',
+    `mkdir -p dev proc sys etc; cp -L --parents ${programs} $(ldd /usr/bin/setfacl | grep -o '/[^ ]*') .`,
+    ['ENV PATH=/bin:/usr/bin'],
+  )
   const data = `FROM acl:1 AS first
 RUN mkdir -p /data/logs/old && touch /data/file /data/logs/plain && setfacl -m u:33:rw /data/file && setfacl -m u:33:rwx,d:u:33:rwx /data/logs
 RUN touch /data/logs/new
 FROM first
 COPY --from=first /data /copy
 RUN getfacl -n /data/* /data/logs/* /copy/file /copy/logs >/acls`
-  assert.deepEqual(await judge.compare([{ files: { 'main/Dockerfile': { data } }, flags: [] }], 'essaim'), ['same image'])
+  assert.deepEqual(await judge.compare([{ files: { 'main/Dockerfile': { data } }, flags: [] }], 'essaim'), [
+    'same image',
+  ])
 })
 
 test(

@@ -126,14 +126,19 @@ test('a container shares the namespaces of the container that it has named, also
   await node.startContainer(owner)
   await node.call('POST', `/containers/${owner}/rename?name=first`)
   const mode = 'container:first'
-  const guest = await node.create({ Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: mode, PidMode: mode, IpcMode: mode } })
+  const guest = await node.create({
+    Cmd: ['sleep', '1000'],
+    HostConfig: { NetworkMode: mode, PidMode: mode, IpcMode: mode },
+  })
   assert.equal((await node.call('POST', '/containers/first/rename?name=second')).status, 204)
   assert.equal((await node.call('POST', `/containers/${guest}/start`)).status, 204)
   for (const id of [guest, owner]) await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
 test('only a container with NET_ADMIN can open a /dev/net/tun that it has created', async () => {
-  const open = shell('busybox mkdir -p /dev/net && busybox mknod /dev/net/tun c 10 200 && echo created && echo opened 3<>/dev/net/tun')
+  const open = shell(
+    'busybox mkdir -p /dev/net && busybox mknod /dev/net/tun c 10 200 && echo created && echo opened 3<>/dev/net/tun',
+  )
   assert.equal((await node.run({ ...open, HostConfig: { CapAdd: ['NET_ADMIN'] } })).stdout, 'created\nopened\n')
   assert.equal((await node.run(open)).stdout, 'created\n')
 })

@@ -332,7 +332,10 @@ it('the nftables writer writes tables of two families at once', () => {
 
 it('the nftables writer writes the tables of contacts as nft does', () => {
   using pair = new Pair()
-  pair.apply([IPV4, IPV6].map((words) => planWhole(contactsRuleset(words))), true)
+  pair.apply(
+    [IPV4, IPV6].map((words) => planWhole(contactsRuleset(words))),
+    true,
+  )
   assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
 })
 

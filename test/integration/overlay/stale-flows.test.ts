@@ -15,7 +15,9 @@ test('only the clients of a backend are searched for its flows, and containers t
   const spaces = new Namespaces()
   t.after(() => spaces.close())
   const searches = (netns: string, address: string): readonly string[] =>
-    ['dead', 'moved'].filter((kind) => mayHaveFlows(spaces.netfilter(netns), { dead: [], moved: [], [kind]: [address] }))
+    ['dead', 'moved'].filter((kind) =>
+      mayHaveFlows(spaces.netfilter(netns), { dead: [], moved: [], [kind]: [address] }),
+    )
 
   assert.deepEqual(searches(client, WEB), [])
   await lab.ask(client, 'tcp', VIP, 80)

@@ -17,6 +17,9 @@ import { NODE, started, VIP } from './one-node.ts'
 const OUTSIDE = '198.18.0.10'
 const FLAGS = { ACK: 0x10, 'FIN ACK': 0x11, 'SYN ACK': 0x12, 'SYN FIN': 0x03, RST: 0x04, none: 0 }
 const FAR = 1 << 28
+const TCP_REPAIR = 19
+const TCP_REPAIR_QUEUE = 20
+const TCP_QUEUE_SEQ = 21
 
 interface Stray {
   readonly sender: 'client' | 'server'
@@ -47,7 +50,6 @@ after(() => spaces.close())
 
 /** Returns the next sequence number of each end, from the client's socket (`TCP_REPAIR` in linux/tcp.h). */
 function readSequences(fd: number): Record<Stray['sender'], number> {
-  const [TCP_REPAIR, TCP_REPAIR_QUEUE, TCP_QUEUE_SEQ] = [19, 20, 21]
   const int = (value: number): Buffer => Buffer.from(Int32Array.of(value).buffer)
   const set = (name: number, value: number) => check(libc.setsockopt(fd, IPPROTO_TCP, name, int(value), 4), 'repair')
   const read = (queue: number): number => {
@@ -71,7 +73,10 @@ function bind(fd: number, address: string): void {
 function sendStray(socket: Socket, stray: Stray, sequences: Record<Stray['sender'], number>): void {
   const { localAddress = '', localPort = 0, remoteAddress = '', remotePort = 0 } = socket
   const flags = FLAGS[stray.flags as keyof typeof FLAGS]
-  const segment = Buffer.concat([words(localPort, remotePort, 0, 0, 0, 0, 0x5000 | flags, 500, 0, 0), Buffer.from('!!')])
+  const segment = Buffer.concat([
+    words(localPort, remotePort, 0, 0, 0, 0, 0x5000 | flags, 500, 0, 0),
+    Buffer.from('!!'),
+  ])
   const receiver = stray.sender === 'client' ? 'server' : 'client'
   segment.writeUInt32BE((sequences[stray.sender] + stray.sequence) >>> 0, 4)
   segment.writeUInt32BE((sequences[receiver] + stray.acknowledgement) >>> 0, 8)
@@ -98,7 +103,9 @@ async function isAlive(client: Socket, server: Socket): Promise<boolean> {
 
 /** Opens a connection for each stray segment, and leaves it open. Returns the segments that have ended theirs. */
 async function findFatal(path: Path, strays: readonly Stray[], open: DisposableStack): Promise<readonly string[]> {
-  const listener = createServer().listen({ fd: spaces.within(path.server, () => openBoundSocket('tcp', '0.0.0.0', 80)).fd })
+  const listener = createServer().listen({
+    fd: spaces.within(path.server, () => openBoundSocket('tcp', '0.0.0.0', 80)).fd,
+  })
   const accepted = on(listener, 'connection')
   const fatal: string[] = []
   for (const stray of strays) {
@@ -129,7 +136,13 @@ test('moby 40374: a segment that TCP ignores ends no connection', async (t) => {
     'through the mesh': { client: lab.outside, server: web, address: NODE, port: 8080 },
     'from a task through the mesh': { client, server: web, address: NODE, port: 8080 },
     'from the node through the mesh': { client: host.netns, server: web, address: '127.0.0.1', port: 8080 },
-    'from the HTTP proxy': { client: host.netns, server: web, address: '10.255.0.11', port: 80, source: OVERLAY_SOURCE },
+    'from the HTTP proxy': {
+      client: host.netns,
+      server: web,
+      address: '10.255.0.11',
+      port: 80,
+      source: OVERLAY_SOURCE,
+    },
     'through a virtual IP': { client, server: web, address: VIP, port: 80 },
     'from a task to the outside': { client, server: lab.outside, address: OUTSIDE, port: 80 },
     'from a container to the outside': { client: bridged, server: lab.outside, address: OUTSIDE, port: 80 },
@@ -145,7 +158,12 @@ test('moby 40374: a segment that TCP ignores ends no connection', async (t) => {
       const translator = path.address === VIP ? client : host.netns
       if (path.client !== path.server) assert.ok(countEstablished(translator) >= STRAYS.length)
 
-      const resets = (['client', 'server'] as const).map((sender) => ({ sender, flags: 'RST', sequence: 0, acknowledgement: 0 }))
+      const resets = (['client', 'server'] as const).map((sender) => ({
+        sender,
+        flags: 'RST',
+        sequence: 0,
+        acknowledgement: 0,
+      }))
       assert.equal((await findFatal(path, resets, open)).length, 2, 'a correct reset ends its connection')
     })
   }

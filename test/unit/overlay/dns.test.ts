@@ -394,7 +394,7 @@ describe('the protocol', () => {
   })
 
   it('the DNS server answers over TCP with as many addresses as fit into a message', async () => {
-    const crowd = Array.from({ length: 4_000 }, (_, index) =>
+    const crowd = Array.from({ length: 4_200 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.${index >> 8}.${index & 255}`, ['crowd'])),
     )
     const names = new NameTable({ ...model, sandboxes: [alice, ...crowd] })
@@ -414,7 +414,7 @@ describe('the protocol', () => {
       while (frames.length === 0) frames = reader.push(((await once(client, 'data')) as [Buffer])[0])
       const answer = decode(frames[0]!)
       assert.equal(answer.flag_tc, true)
-      assert.equal(answer.answers?.length, 2_000)
+      assert.equal(answer.answers?.length, 4_094)
     } finally {
       client.destroy()
       dns.close()
@@ -439,7 +439,10 @@ describe('the protocol', () => {
     const packet = { ...serverFailure(query), flags: 0, answers }
     const udp = decode(encodeAnswer(packet, query, 'udp'))
     assert.equal(udp.flag_tc, true)
-    assert.deepEqual(udp.answers?.map(({ name }) => name), Array(30).fill('many'))
+    assert.deepEqual(
+      udp.answers?.map(({ name }) => name),
+      Array(30).fill('many'),
+    )
     assert.ok(encodeAnswer(packet, query, 'udp').length <= 512)
     assert.equal(decode(encodeAnswer(packet, query, 'tcp')).answers?.length, 100)
   })

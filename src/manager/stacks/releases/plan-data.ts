@@ -9,7 +9,14 @@ import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeLostDatabase, findLeftFolder, hostnameOf, listLeftMounts, listPlaces } from '../../volumes/index.ts'
 import { listHiddenFolders, type IsEmpty } from '../../volumes/index.ts'
-import { compareImages, formatImage, imageOf, isOtherServer, mayPinOlderVersion, returnsToItsFiles } from './databases.ts'
+import {
+  compareImages,
+  formatImage,
+  imageOf,
+  isOtherServer,
+  mayPinOlderVersion,
+  returnsToItsFiles,
+} from './databases.ts'
 import type { Draft } from './draft.ts'
 import { listReleases } from './records.ts'
 import { runsOnce, sharesData } from './specs.ts'

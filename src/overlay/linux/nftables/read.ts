@@ -149,9 +149,16 @@ function readElements(socket: NetlinkSocket, family: number, table: string, set:
 }
 
 /** Returns the keys of a set's elements, or undefined when the set does not exist. */
-export function readSetKeys(socket: NetlinkSocket, family: number, table: string, set: string): readonly Buffer[] | undefined {
+export function readSetKeys(
+  socket: NetlinkSocket,
+  family: number,
+  table: string,
+  set: string,
+): readonly Buffer[] | undefined {
   try {
-    return readElements(socket, family, table, set).flatMap((element) => parseList(parseAttributes(element).get(NFTA_SET_ELEM_KEY)))
+    return readElements(socket, family, table, set).flatMap((element) =>
+      parseList(parseAttributes(element).get(NFTA_SET_ELEM_KEY)),
+    )
   } catch (thrown) {
     if (thrown instanceof EssaimError && thrown.facts.errno === 'ENOENT') return undefined
     throw thrown

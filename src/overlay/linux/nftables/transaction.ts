@@ -299,7 +299,9 @@ class CommandEncoder {
       w.attrString(NFTA_SET_NAME, name)
       writeTypes(
         w,
-        (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_TIMEOUT) | (isDynamic ? NFT_SET_DYNAMIC : 0),
+        (value === undefined ? 0 : NFT_SET_MAP) |
+          (timeoutMs === undefined ? 0 : NFT_SET_TIMEOUT) |
+          (isDynamic ? NFT_SET_DYNAMIC : 0),
         key,
         value,
       )

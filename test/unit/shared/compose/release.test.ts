@@ -227,9 +227,15 @@ describe('a running service keeps its meaning', () => {
   })
 
   test('of container_name on an external network, where a migration has given it that name', () => {
-    const text = web('container_name: www\nnetworks: [proxy, other]', 'networks: { proxy: { external: true }, other: { external: true } }')
+    const text = web(
+      'container_name: www\nnetworks: [proxy, other]',
+      'networks: { proxy: { external: true }, other: { external: true } }',
+    )
     const Networks = [{ Target: 'id1', Aliases: ['web', 'www'] }]
-    const migrated = { ...running([{ Name: 'shop_web', TaskTemplate: { Networks } }]), networks: [{ Id: 'id1', Name: 'proxy', Driver: 'overlay' }] }
+    const migrated = {
+      ...running([{ Name: 'shop_web', TaskTemplate: { Networks } }]),
+      networks: [{ Id: 'id1', Name: 'proxy', Driver: 'overlay' }],
+    }
     const first = release(text, { running: migrated })
     assert.deepEqual(at(serviceOf(first), 'Spec.TaskTemplate.Networks'), [
       { Target: 'other', Aliases: ['web'] },
