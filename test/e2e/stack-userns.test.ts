@@ -14,6 +14,7 @@ ADD special.tar /
 FROM first
 RUN --mount=type=cache,target=/cache --mount=from=first,source=/seed,target=/old,rw --mount=source=settings,target=/one \\
   echo >/cache/x && echo >/old/x && busybox stat -c %u /old/file /one >/owners && cat /proc/self/uid_map >/built-with
+RUN --mount=type=cache,target=/cache,from=first,source=/seed echo >>/cache/file && [ $(busybox stat -c %u /cache/file) = 197609 ]
 `
 const COMPOSE = `
 services:

@@ -63,14 +63,13 @@ export function compareImages(spec: ServiceSpec | undefined, than: ServiceSpec |
 
 /**
  * Returns true if a tag names a version that the old one left open, as `8.0` does after `latest` or `8`. The old tag may
- * have stood for a newer version, unless PostgreSQL's files show otherwise.
+ * have stood for a newer version. PostgreSQL is exempt, because the node checks its files.
  */
-export function mayPinOlderVersion(view: ReadView, spec: ServiceSpec, old: ServiceSpec): boolean {
+export function mayPinOlderVersion(spec: ServiceSpec, old: ServiceSpec): boolean {
   const [own = []] = parseImage(spec).versions
   const [other = []] = parseImage(old).versions
-  if (own.length <= other.length || compareVersions(own, other) !== 'unknown') return false
-  const [service] = view.byName('service', spec.annotations?.name ?? '')
-  return !listPlaces(view, service).some(({ version }) => version !== '' && Number(version) <= (own[0] ?? 0))
+  const isPinned = own.length > other.length && compareVersions(own, other) === 'unknown'
+  return isPinned && findServiceDatabase(spec.task)?.database.kind !== 'postgres'
 }
 
 /** Digits within a word, such as a commit's id, are no version. */

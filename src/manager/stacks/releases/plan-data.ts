@@ -86,7 +86,7 @@ function askAboutImage(draft: Draft, services: readonly ReleaseService[], { name
   if (order === 'older') {
     const Text = `${start} the newer ${formatImage(old)} has opened. ${risk}`
     draft.questions.push({ ID: `older-database:${name}`, Text })
-  } else if (order === 'other-repository' || mayPinOlderVersion(draft.writer.view, spec, old)) {
+  } else if (order === 'other-repository' || mayPinOlderVersion(spec, old)) {
     const Text = `${start} ${formatImage(old)} has opened. Their names do not show which is newer. ${risk}`
     draft.questions.push({ ID: `other-database:${name}`, Text })
   }
