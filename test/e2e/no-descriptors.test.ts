@@ -37,7 +37,7 @@ test('without file descriptors, containers keep running, and a task that must st
 
   {
     using _denied = await denyDescriptors(worker)
-    await untilLogged(worker, 'cannot check whether containers have ended')
+    await untilLogged(worker, 'cannot check whether a container has ended')
     await manager.docker('service', 'scale', '--detach', 'stopped=0')
     await untilLogged(worker, 'cannot stop a task yet')
   }

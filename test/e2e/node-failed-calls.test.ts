@@ -112,6 +112,7 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     await host.killDaemon('SIGKILL')
     process.kill((JSON.parse(manager) as { pid: number }).pid, 'SIGKILL')
     writeFileSync(keys, '')
+    writeFileSync(join(host.dataRoot, 'overlay2/containers/.stray'), '')
     for (const id of [db, stopped]) {
       const file = join(host.dataRoot, 'containers', id, 'container.jsonl')
       writeFileSync(file, readFileSync(file, 'utf8').replaceAll('"status"', '"stbtus"'))

@@ -16,7 +16,9 @@ export function listOrphans({ options, records, runtimes, directory, quarantine 
     ...options.plane.sandboxes().map(({ containerId }) => containerId),
     ...options.snapshots.list().map(containerOfSnapshot),
   ])
-  return [...owners].filter((id) => directory.find(id)?.id !== id && !quarantine.has(id))
+  // A hidden file among the snapshots gives an empty id, which would name the directory of all containers.
+  const kept = new Set(['', ...directory.all().map(({ id }) => id), ...quarantine.keys()])
+  return [...owners.difference(kept)]
 }
 
 /** Never rejects: a failure is retried. */

@@ -15,6 +15,7 @@ const FOLLOW = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0,
  */
 function engineWith(container: { there: boolean; started: boolean; startFails?: boolean }): ControllerComponents {
   const engine = {
+    hasUnknownRun: () => false,
     inspectBriefly(): Promise<BriefInspect> {
       if (!container.there) return Promise.reject(notFound('no-such-container', 'No such container: c'))
       const State = {
