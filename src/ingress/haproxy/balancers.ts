@@ -1,5 +1,5 @@
 /** What a TCP load balancer in front of the cluster needs: the PROXY protocol, and an address for its health check. */
-import { word } from './syntax.ts'
+import { addressAcl } from './syntax.ts'
 
 export const HEALTH_PATH = '/.well-known/essaim/health'
 export const HEALTH_BACKEND = 'health'
@@ -11,7 +11,7 @@ const LOGGED_CHECKS_PER_SECOND = 10
 export function proxyProtocolRules(addresses: readonly string[]): readonly string[] {
   if (addresses.length === 0) return []
   return [
-    ...addresses.map((address) => `acl sends_proxy src ${word(address)}`),
+    ...addressAcl('sends_proxy', 'src', addresses),
     'tcp-request connection expect-proxy layer4 if sends_proxy',
   ]
 }

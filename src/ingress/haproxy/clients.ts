@@ -1,6 +1,6 @@
 /** Decides which `X-Forwarded-*` headers are kept, and which address counts as the client. */
 import type { ClientStrategy, Scheme } from '../../shared/http-routes/index.ts'
-import { isSet, word } from './syntax.ts'
+import { addressAcl, isSet, word } from './syntax.ts'
 
 export interface TrustedProxies {
   /** From `--trusted-proxy`. Such a proxy names the client for all purposes. */
@@ -42,9 +42,9 @@ export function forwardingHeaders(scheme: Scheme, port: number, proxies: Trusted
   if (trusted.length === 0)
     return [...claims, `http-request set-header x-real-ip ${peer}`, ...facts.map(({ rule }) => rule)]
   return [
-    ...trusted.map((range) => `acl trusted src ${word(range)}`),
+    ...addressAcl('trusted', 'src', trusted),
     'acl names_client always_false',
-    ...proxies.trustedProxies.map((range) => `acl names_client src ${word(range)}`),
+    ...addressAcl('names_client', 'src', proxies.trustedProxies),
     ...claims.map((rule) => `${rule} unless trusted`),
     'http-request del-header x-real-ip if !trusted || names_client',
     `http-request set-var(${HOPS}) req.fhdr(x-forwarded-for)`,
@@ -61,7 +61,7 @@ export function findClient({ depth, excluded, ipv6Bits }: ClientStrategy, variab
   const set = `http-request set-var(${variable})`
   const acl = `excluded_${variable}`
   const skipExcluded = [
-    ...excluded.map((range) => `acl ${acl} var(${variable}) -m ip ${word(range)}`),
+    ...addressAcl(acl, `var(${variable})`, excluded),
     ...Array.from({ length: HOP_LIMIT - 1 }, (_, at) => `${set} ${hop(at + 2)} if ${acl}`),
     `http-request unset-var(${variable}) if ${acl}`,
   ]

@@ -5,7 +5,7 @@ import { answerRefusal, errorPage, pageAction, refuse } from './error-pages.ts'
 import { ROUTED_HOST } from './matching.ts'
 import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
 import { BUFFER_BYTES } from './script.ts'
-import { argument, bounded, fingerprint, isSet, literal, matches, word } from './syntax.ts'
+import { argument, bounded, fingerprint, isSet, literal, matches, word, addressAcl } from './syntax.ts'
 
 export interface Rules {
   /** These run in the order of the middlewares. */
@@ -238,11 +238,11 @@ function openLimit({ requests, key }: Of<'openLimit'>, place: Place): Rules {
 }
 
 function allowClients({ ranges, strategy }: Of<'allowClients'>, acl: string, place: Place): Rules {
-  const client = strategy === undefined ? 'src' : `var(${place.variable}) -m ip`
+  const client = strategy === undefined ? 'src' : `var(${place.variable})`
   return {
     request: [
       ...(strategy === undefined ? [] : findClient(strategy, place.variable)),
-      ...ranges.map((range) => `acl ${acl} ${client} ${word(range)}`),
+      ...addressAcl(acl, client, ranges),
       ...refuse(place, 403, 'deny', `!${acl}`),
     ],
   }

@@ -7,6 +7,9 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 
+/** The length of `::ffff:0:0/96`. */
+const MAPPED_PREFIX_BITS = 96
+
 /** Returns the text as one word of a line. */
 export function word(text: string): string {
   assert(!/\p{Cc}/u.test(text), 'the label parser refuses control characters')
@@ -27,7 +30,22 @@ export function matches(sample: string, method: string, value: string): string {
   // HAProxy takes a closing brace for the end of the condition even inside quotes, and an empty word for the line's end.
   if (value === '}') return matches(sample, 'reg', method === 'beg' ? '^[}]' : '^[}]$')
   if (value === '') return `{ ${sample} -m len 0 }`
-  return `{ ${sample} -m ${method} -- ${word(value)} }`
+  return `{ ${sample} -m ${method} -- ${word(method === 'ip' ? toAddressPattern(value) : value)} }`
+}
+
+/**
+ * Returns the pattern for an address or a range of addresses. HAProxy lets an IPv4 pattern also match 6to4 addresses
+ * (`2002:a09:909::1`) and `::10.9.9.9`. In its IPv4-mapped form, it matches only IPv4 and IPv4-mapped addresses.
+ */
+function toAddressPattern(range: string): string {
+  if (range.includes(':')) return range
+  const [address = '', bits = '32'] = range.split('/')
+  return `::ffff:${address}/${MAPPED_PREFIX_BITS + Number(bits)}`
+}
+
+/** Returns the lines of an ACL that holds if the sample is an address in one of the ranges. */
+export function addressAcl(name: string, sample: string, ranges: readonly string[]): readonly string[] {
+  return ranges.map((range) => `acl ${name} ${sample} -m ip ${word(toAddressPattern(range))}`)
 }
 
 /** Returns the path of one of the proxy's own sockets. */

@@ -67,3 +67,30 @@ test('a shutdown is announced only to a balancer that checks, and kept connectio
   await announced
   assert.deepEqual(node.warnings, [])
 })
+
+test('only an IPv4-mapped address matches an IPv4 range, in every kind of rule', async () => {
+  await using node = new TestProxy()
+  const listeners = { ...LISTENERS, proxyProtocolFrom: { ranges: [BALANCER] } }
+  const clients = ['10.9.9.9', '::ffff:10.9.9.9', '2002:a09:909::1', '::10.9.9.9', '64:ff9b::10.9.9.9', '11.9.9.9']
+  const sendFrom = (peer: string, forwardedFor: string): Promise<string> => {
+    const addresses = peer.includes(':') ? `TCP6 ${peer} ::1` : `TCP4 ${peer} 192.0.2.1`
+    return send(BALANCER, `PROXY ${addresses} 40000 80\r\n${REQUEST.replace('192.0.2.66', forwardedFor)}`)
+  }
+  const check = async (options: Record<string, string>, trusted: string, ask: (client: string) => Promise<string>) => {
+    await node.serve([routed('app', options)], { listeners: { ...listeners, trustedProxies: [trusted] } })
+    const responses = await Promise.all(clients.map(ask))
+    const admitted = clients.filter((_, index) => /^HTTP\S+ 200/.test(responses[index]!))
+    assert.deepEqual(admitted, clients.slice(0, 2), JSON.stringify(options))
+  }
+  const allow = (range: string) => ({ 'routers.app.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': range })
+  const strategy = 'middlewares.m.ipallowlist.ipstrategy'
+  const proxy = '192.0.2.7'
+  const visitor = '192.0.2.66'
+  for (const range of ['10.9.9.9', '10.1.2.3/8']) {
+    await check(allow(range), proxy, (client) => sendFrom(client, visitor))
+    await check({ 'routers.app.rule': `Host(\`app.test\`) && ClientIP(\`${range}\`)` }, proxy, (client) => sendFrom(client, visitor))
+    await check(allow(visitor), range, (client) => sendFrom(client, visitor))
+    await check({ ...allow(range), [`${strategy}.depth`]: '1' }, proxy, (client) => sendFrom(proxy, client))
+    await check({ ...allow(visitor), [`${strategy}.excludedips`]: range }, proxy, (client) => sendFrom(proxy, `${visitor}, ${client}`))
+  }
+})
