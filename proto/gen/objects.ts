@@ -1904,7 +1904,15 @@ export interface Volume {
     | PointOrder
     | undefined;
   /** The stack whose data `--data-from` has copied into it. */
-  readonly copiedFrom?: string | undefined;
+  readonly copiedFrom?:
+    | string
+    | undefined;
+  /** The worker that has supplied the data although no manager had asked for it. See src/manager/volumes/provenance.ts. */
+  readonly suppliedBy?:
+    | Volume_NodeName
+    | undefined;
+  /** The stacks that may use the data on any node, wherever it has come from. "" stands for services without a stack. */
+  readonly acceptedBy: readonly string[];
 }
 
 export interface Volume_LabelsEntry {
@@ -2267,7 +2275,11 @@ export interface VolumeCopy {
   /** The owner's kernel enforces that. Only then may the standby take over. */
   readonly acknowledged: boolean;
   /** Why the volume's tasks could not start on the node, such as "lacks the image app:1". It does not take over then. */
-  readonly lacks?: string | undefined;
+  readonly lacks?:
+    | string
+    | undefined;
+  /** The constraints of the volume's services exclude the node. It gets no more data, and keeps what it has until it is replaced. */
+  readonly excluded?: boolean | undefined;
 }
 
 export interface Takeover {
@@ -14954,6 +14966,8 @@ function createBaseVolume(): Volume {
     origin: undefined,
     pointOrder: undefined,
     copiedFrom: undefined,
+    suppliedBy: undefined,
+    acceptedBy: [],
   };
 }
 
@@ -15039,6 +15053,12 @@ export const Volume = {
     }
     if (message.copiedFrom !== undefined) {
       writer.uint32(1042).string(message.copiedFrom);
+    }
+    if (message.suppliedBy !== undefined) {
+      Volume_NodeName.encode(message.suppliedBy, writer.uint32(1362).fork()).ldelim();
+    }
+    for (const v of message.acceptedBy) {
+      writer.uint32(1370).string(v!);
     }
     return writer;
   },
@@ -15242,6 +15262,20 @@ export const Volume = {
 
           message.copiedFrom = reader.string();
           continue;
+        case 170:
+          if (tag !== 1362) {
+            break;
+          }
+
+          message.suppliedBy = Volume_NodeName.decode(reader, reader.uint32());
+          continue;
+        case 171:
+          if (tag !== 1370) {
+            break;
+          }
+
+          message.acceptedBy.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15302,6 +15336,10 @@ export const Volume = {
       ? PointOrder.fromPartial(object.pointOrder)
       : undefined;
     message.copiedFrom = object.copiedFrom ?? undefined;
+    message.suppliedBy = (object.suppliedBy !== undefined && object.suppliedBy !== null)
+      ? Volume_NodeName.fromPartial(object.suppliedBy)
+      : undefined;
+    message.acceptedBy = object.acceptedBy?.map((e) => e) || [];
     return message;
   },
 };
@@ -17966,7 +18004,7 @@ export const ReplicationTerms = {
 };
 
 function createBaseVolumeCopy(): VolumeCopy {
-  return { nodeId: "", current: false, standbySince: 0, acknowledged: false, lacks: undefined };
+  return { nodeId: "", current: false, standbySince: 0, acknowledged: false, lacks: undefined, excluded: undefined };
 }
 
 export const VolumeCopy = {
@@ -17985,6 +18023,9 @@ export const VolumeCopy = {
     }
     if (message.lacks !== undefined) {
       writer.uint32(42).string(message.lacks);
+    }
+    if (message.excluded !== undefined) {
+      writer.uint32(560).bool(message.excluded);
     }
     return writer;
   },
@@ -18031,6 +18072,13 @@ export const VolumeCopy = {
 
           message.lacks = reader.string();
           continue;
+        case 70:
+          if (tag !== 560) {
+            break;
+          }
+
+          message.excluded = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -18050,6 +18098,7 @@ export const VolumeCopy = {
     message.standbySince = object.standbySince ?? 0;
     message.acknowledged = object.acknowledged ?? false;
     message.lacks = object.lacks ?? undefined;
+    message.excluded = object.excluded ?? undefined;
     return message;
   },
 };

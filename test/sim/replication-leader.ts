@@ -177,6 +177,7 @@ export class SimLeader extends SimProcess {
       options,
       nodes: new Map(machines.map(facts)),
       suits: (nodeId) => nodeId !== drained,
+      excludes: () => false,
       isRemoved: () => false,
       lacks: () => '',
       hasFailed: () => false,

@@ -1,6 +1,7 @@
 /** Finds the history of the volume that a user means, and the entry to restore. In doubt, it refuses. Pure. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'
+import { listAssignedNodes } from '../../shared/access/index.ts'
 import type { HistoryItem } from './entries.ts'
 
 type NodeName = Pick<Volume, 'nodeId' | 'hostname'>
@@ -73,10 +74,11 @@ export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wi
   const own = items.filter((item) => volume === undefined || !areReplicas(volume, item.volume))
   if (volume === undefined) refuseReplicas(reference, own)
   const [removed, removedEarlier] = atMs === 0 ? own.filter(({ entry }) => entry.Kind === 'removed') : []
+  const newest = own.find(({ entry }) => atMs === 0 || Date.parse(entry.Time) <= atMs)
+  for (const candidate of [removed, newest]) refuseUnassignedNode(history, reference, candidate)
   // The later one may be the empty volume that a deployment has created after the mistake.
   if (removed !== undefined && removedEarlier !== undefined)
     throw needsChoice(`volume ${reference} was removed more than once; ${seeHistory(reference)}`, reference, removed)
-  const newest = own.find(({ entry }) => atMs === 0 || Date.parse(entry.Time) <= atMs)
   if (volume === undefined && removed !== undefined) return removed
   const silent = history.silent.find(({ nodeId }) => volume === undefined || nodeId === volume.nodeId)
   if (silent !== undefined) throw incomplete(reference, silent)
@@ -136,6 +138,19 @@ function sharesTask(left: HistoryItem, right: HistoryItem): boolean {
 function findSibling(catalog: Catalog, reference: string, id: string): string {
   const time = catalog.items.find(({ entry, backup }) => backup && entry.ID === id)?.entry.Time
   return narrow(catalog, reference).items.find(({ entry, backup }) => backup && entry.Time === time)?.entry.ID ?? id
+}
+
+/** Any node can invent a point or a removed volume. That must not win over a backup, which the managers have recorded. */
+function refuseUnassignedNode({ volumes, items }: Catalog, reference: string, item: HistoryItem | undefined): void {
+  if (item?.point === undefined || items.every(({ backup }) => backup === undefined)) return
+  const assigned = [...volumes.flatMap(listAssignedNodes), ...items.flatMap((each) => each.assignedNodeIds ?? [])]
+  if (assigned.includes(item.point.nodeId)) return
+  const { Node, ID } = item.entry
+  throw failedPrecondition(
+    'point-ambiguous',
+    `node ${Node} offers data of volume ${reference}, but the managers have no record that the volume was there; ` +
+      `run "essaim backup restore ${reference}", or, as an admin who trusts that node, "essaim volume restore --point ${ID} ${reference}"`,
+  )
 }
 
 function findById({ items, silent }: Catalog, reference: string, id: string): HistoryItem {

@@ -3,6 +3,7 @@ import { PointKind, RestorePoint, type BackupRepository, type Volume } from '../
 import type { VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { listBackedUpNodes } from '../../shared/access/index.ts'
 
 export interface HistoryItem {
   readonly entry: VolumeHistoryEntry
@@ -11,6 +12,8 @@ export interface HistoryItem {
   /** Either this or `backup` is set. */
   readonly point?: RestorePoint
   readonly backup?: { readonly repository: string; readonly snapshotId: string }
+  /** Only for a backup: the nodes to which the managers have assigned its volume. */
+  readonly assignedNodeIds?: readonly string[]
 }
 
 const KINDS = new Map<PointKind, VolumeHistoryEntry['Kind']>([
@@ -58,12 +61,15 @@ function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undef
   return { entry: { ...entry, BeforeRelease: point.beforeRelease, KeptAs: keptAs }, volume, point }
 }
 
-export function toBackupItems({ id: repository, volume, backups }: BackupRepository): readonly HistoryItem[] {
+export function toBackupItems(stored: BackupRepository): readonly HistoryItem[] {
+  const { id: repository, volume, backups } = stored
+  const assignedNodeIds = listBackedUpNodes(stored)
   if (volume === undefined) return []
   return backups.map((backup) => ({
     entry: { ...describe(volume, backup), ID: backup.snapshotId.slice(0, BACKUP_ID_LENGTH), Kind: 'backup' },
     volume,
     backup: { repository, snapshotId: backup.snapshotId },
+    assignedNodeIds,
   }))
 }
 

@@ -68,8 +68,9 @@ export class GroupSender {
     for (const nodeId of this.copies) this.#held.set(nodeId, existing)
   }
 
+  /** The nodes that get the group's data. */
   get copies(): readonly string[] {
-    const [first, ...others] = this.volumes.map(({ member }) => member.record.copies.map(({ nodeId }) => nodeId))
+    const [first, ...others] = this.volumes.map(({ member }) => protocol.listReceivers(member.record))
     return first?.filter((nodeId) => others.every((nodeIds) => nodeIds.includes(nodeId))) ?? []
   }
 

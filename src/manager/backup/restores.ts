@@ -36,6 +36,7 @@ import { storedRepository } from './overview.ts'
 import { toCopyLabels } from './owner.ts'
 import { BACKUP } from './policy.ts'
 import { toReader } from './reader.ts'
+import { findPointSupplier, judgePointNode } from './point-trust.ts'
 
 /** A backup or a restore point. */
 export interface DataSource {
@@ -56,7 +57,7 @@ interface Choice extends DataSource {
   readonly labels: Volume['labels']
 }
 
-interface PlacedChoice extends Choice {
+interface PlacedChoice extends Choice, Pick<Volume, 'suppliedBy'> {
   readonly node: Node
 }
 
@@ -131,9 +132,9 @@ function describeOlderSchema(view: ReadView, { replaced, original, origin, kind 
 }
 
 function toNewVolume(id: string, choice: PlacedChoice, { asName }: StartRestoreRequest): Volume {
-  const { name, labels, original, origin, node } = choice
+  const { name, labels, original, origin, node, suppliedBy } = choice
   // `missing` keeps the node from creating it empty.
-  const volume = { ...newVolume({ id, name, labels, driver: original.driver }, node), missing: true }
+  const volume = { ...newVolume({ id, name, labels, driver: original.driver }, node), missing: true, suppliedBy }
   return asName === '' ? { ...volume, claims: original.claims, origin } : { ...volume, origin: toCopyOrigin(origin) }
 }
 
@@ -154,10 +155,11 @@ function planRestore(view: ReadView, request: StartRestoreRequest, named: Node |
   const sources = listSources(view, request, named)
   const choices = sources.map((source) => choose(view, source, request, source.node ?? named))
   if (deployer) for (const choice of choices) judgeRestore(deployer, { ...choice, isNew: request.asName !== '' })
+  if (deployer) for (const choice of choices) judgePointNode(view, deployer, choice)
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   if (request.checksCompanions) requireOneMoment(view, choices, request.keep)
   const backups = choices.filter(({ node }) => node === undefined)
-  const placed = choices.map((choice) => ({ ...choice, node: choice.node ?? named ?? chooseNode(view, backups) }))
+  const placed = choices.map((choice) => ({ ...choice, node: choice.node ?? named ?? chooseNode(view, backups), suppliedBy: findPointSupplier(view, choice) }))
   for (const choice of placed) {
     const { node, labels, isDump } = choice
     const here = placed.filter((other) => other.node.id === node.id)

@@ -11,14 +11,16 @@ import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts
 import { readDate } from '../../shared/base/dates.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { summarizeBackups } from '../backup/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { abortOperation, findVolume, tasksUsing } from '../volumes/index.ts'
-import { findNeedingService, servicesUsing, slotsClaiming } from '../volumes/mounts.ts'
+import { findNeedingService, servicesUsing, slotsClaiming, listVolumeNames } from '../volumes/mounts.ts'
 import { groupOf, isSettled, needsMove, startMove, whyFixed, whyNotTo } from '../volumes/moves.ts'
 import { formatLags, formatStatus } from '../volumes/status.ts'
+import { recordsProvenance, withAcceptance } from '../volumes/provenance.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -61,6 +63,7 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
         const volume = findVolume(view, reference)
         if (cancel) cancelMove(view, volume, clock.wallMs())
         else moveVolume(view, volume, node, { id: newClusterObjectId(random), nowMs: clock.wallMs() })
+        if (!cancel) acceptData(view, findVolume(view, volume.id))
         return toDetails(view, view.get('volume', volume.id) ?? volume)
       }, signal)
     },
@@ -163,6 +166,15 @@ function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move
     whyNotTo(view, group, target)
   if (reason !== undefined) throw refuse(reason)
   startMove(view, group, { ...move, nodeId: target.id, automatic: false })
+}
+
+/** An admin who names a node for a volume vouches for its data. */
+function acceptData(view: WriteView, volume: Volume): void {
+  if (!recordsProvenance(view)) return
+  const stacks = [...view.list('service')]
+    .filter((service) => listVolumeNames(service).has(volume.name))
+    .map(({ spec }) => ownerOf(spec?.annotations?.labels))
+  view.update('volume', { ...stacks.reduce(withAcceptance, volume), suppliedBy: undefined })
 }
 
 /** Also ends a restore, a copy or a conversion. A service's restore command may never end. */

@@ -1,11 +1,13 @@
 /** Finds the groups of replicated volumes in the store. */
-import { NodeAvailability, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, TaskState, type Node, type Task, type Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { meetsPlacement } from '../volumes/origin.ts'
+import { nameOfNode, servicesUsing } from '../volumes/mounts.ts'
+import { recordsProvenance } from '../volumes/provenance.ts'
 import type { CopyNeeds } from './needs.ts'
 
 /** Copies are spread over the values of this label of nodes. */
@@ -119,9 +121,11 @@ export function toGroup(
     nodes,
     suits(nodeId) {
       const node = view.get('node', nodeId)
-      if (node === undefined || !hasBtrfs(node) || node.spec?.availability === NodeAvailability.DRAIN) return false
-      if (tasks.length === 0) return volumes.every(({ origin }) => meetsPlacement(origin, node))
-      return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
+      return node !== undefined && takesReplicas(node) && meetsConstraints(view, volumes, tasks, node)
+    },
+    excludes(nodeId) {
+      const node = view.get('node', nodeId)
+      return node !== undefined && recordsProvenance(view) && !meetsConstraints(view, volumes, tasks, node)
     },
     lacks: (nodeId) =>
       volumes
@@ -139,6 +143,33 @@ export function toGroup(
         ? { nodeId: operation.nodeId, isTakeover: operation.kind.$case === 'takeover' }
         : undefined,
   }
+}
+
+const takesReplicas = (node: Node): boolean => hasBtrfs(node) && node.spec?.availability !== NodeAvailability.DRAIN
+
+function meetsConstraints(view: ReadView, volumes: readonly Volume[], tasks: readonly Task[], node: Node): boolean {
+  if (tasks.length === 0) return volumes.every(({ origin }) => meetsPlacement(origin, node))
+  return tasks.every(({ serviceId }) => belongsOn(view.get('service', serviceId)?.spec?.task, node))
+}
+
+/**
+ * Returns a warning if new constraints leave too few nodes for the replicas of a volume.
+ *
+ * @param view has the volume's services after the change
+ * @param before the earlier spec of one of them
+ */
+export function describeLostReplicas(view: ReadView, volume: Volume, before: ServiceSpec): string | undefined {
+  if (!isReplicated(volume)) return undefined
+  const services = servicesUsing(view, volume)
+  const fits = (node: Node): boolean => services.every(({ spec }) => belongsOn(spec?.task, node))
+  const nodes = [...view.list('node')].filter(takesReplicas)
+  const holders = [volume.nodeId, ...(volume.replication ? protocol.listReceivers(volume.replication) : [])]
+  const lost = nodes.filter((node) => holders.includes(node.id) && belongsOn(before.task, node) && !fits(node))
+  const remaining = nodes.filter(fits).length
+  const { copies } = readOptions(volume)
+  if (lost.length === 0 || remaining >= copies) return undefined
+  const hostnames = lost.map((node) => nameOfNode(node).hostname).join(' and ')
+  return `volume ${volume.name} loses protection: the constraints exclude ${hostnames}, and leave nodes for ${remaining} of its ${copies} replicas`
 }
 
 const NO_MAJORITY = 'the managers have no majority without its node'

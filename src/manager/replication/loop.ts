@@ -7,7 +7,7 @@ import { CONDITIONS_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
-import { Arbiter, type Group, type Review, type Sighting } from '../../shared/replication/index.ts'
+import { Arbiter, type Group, type Review, type Sighting, listReceivers } from '../../shared/replication/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
@@ -119,7 +119,7 @@ export class ReplicationLoop extends RoundLoop {
       const { id: volumeId, name, secretHash: dataId, generation } = volume
       return [{ volumeId, record, leaseMs, name, dataId, generation }]
     })
-    const copied = findVolumes().filter(({ replication }) => replication?.copies.some((copy) => copy.nodeId === nodeId))
+    const copied = findVolumes().filter(({ replication }) => replication && listReceivers(replication).includes(nodeId))
     const needs = store.view((view) => reign.needs.listFor(view, nodeId, copied))
     return { renewals, ...sortOut(request.held, find, nodeId, recoveredAtMs), recoveredAtMs, needs }
   }

@@ -26,6 +26,7 @@ import { destinationOf, isHeld, newVolume } from './operations.ts'
 import { findHomeFolder } from './places.ts'
 import { findInheritance } from './renames.ts'
 import { chooseFolderNode, listFolders } from './folders.ts'
+import { adviseOnUntrusted, formatUntrusted, listUntrustedOn, withImpliedAcceptance, type UntrustedVolume } from './provenance.ts'
 
 export interface Binding {
   /** The only node that the task may run on; '' for any. */
@@ -47,8 +48,17 @@ export function bindingOf(view: ReadView, task: Placed): Binding {
   if (first !== undefined) return { nodeId: '', waitsFor: first.error, cause: first.cause }
   const ofVolumes = bindToData(view, task)
   const binding = ofVolumes === UNBOUND ? bindToFolder(view, task) : ofVolumes
+  const [untrusted] = listUntrustedOn(view, task, binding.nodeId || task.nodeId)
+  // With a node, the slot would claim the volume, which would then move.
+  if (untrusted !== undefined)
+    return { nodeId: '', waitsFor: `${formatUntrusted(untrusted, serviceNameOf(task))}; ${adviseOnUntrusted(untrusted)}` }
   const remote = binding.waitsFor === undefined ? findRemoteServer(view, task) : undefined
   return remote ? { nodeId: binding.nodeId, waitsFor: remote.error, cause: remote.cause } : binding
+}
+
+/** Returns the volumes for which a new task of this slot would wait, until an admin accepts their data. */
+export function listUntrustedVolumes(view: ReadView, user: VolumeUser): readonly UntrustedVolume[] {
+  return listUntrustedOn(view, user, bindToData(view, { ...user, nodeId: '' }).nodeId)
 }
 
 /** Returns why a further replica of a database gets no node. A slot that has data already keeps it. */
@@ -309,6 +319,6 @@ export function claimVolumes(view: WriteView, task: Placed, node: Node, newId?: 
 }
 
 export function setClaim(view: WriteView, volume: Volume, task: VolumeUser, isClaimed: boolean): void {
-  const changed = withClaim(volume, task, isClaimed)
+  const changed = withClaim(isClaimed ? withImpliedAcceptance(view, volume, task) : volume, task, isClaimed)
   if (changed !== volume) view.update('volume', changed)
 }

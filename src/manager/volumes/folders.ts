@@ -68,14 +68,18 @@ export function chooseFolderNode(view: ReadView, service: Service): string | und
   return common.length < possible.length ? best?.id : undefined
 }
 
-/** Returns the service and those that a chain of shared volumes links to it, also if its release has not written them yet. */
-function listPartners(view: ReadView, service: Service): readonly Service[] {
-  const stack = stackOf(service)
+/** Returns the services of a stack, also if its release has not written them yet. */
+export function listStackMembers(view: ReadView, stack: string): readonly Service[] {
   const release = view.byName('release', stack).find(({ state }) => state === ReleaseState.RUNNING)
   const planned = view
     .get('releaseContent', release?.id ?? '')
     ?.services.map(({ spec }) => ({ ...Service.create(), spec }))
-  const members = planned ?? [...view.list('service')].filter((each) => stackOf(each) === stack)
+  return planned ?? [...view.list('service')].filter((each) => stackOf(each) === stack)
+}
+
+/** Returns the service and those that a chain of shared volumes links to it. */
+function listPartners(view: ReadView, service: Service): readonly Service[] {
+  const members = listStackMembers(view, stackOf(service))
   const mounts = members.flatMap((member) => listFolderNames(member).map((name) => ({ name, member })))
   const unvisited = Map.groupBy(mounts, ({ name }) => name)
   const partners = new Set([service])

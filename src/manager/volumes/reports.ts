@@ -14,6 +14,7 @@ import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
+import { repositoryOf } from '../backup/coverage.ts'
 import { bindingOf, setClaim } from './binding.ts'
 import { createDatabaseHandlers } from './database-calls.ts'
 import { traitsOf } from './drivers.ts'
@@ -23,6 +24,7 @@ import { isAlive } from './moves.ts'
 import { findKeptOrigin } from './origin.ts'
 import { tasksUsing } from './standing.ts'
 import { writePointResult } from './points.ts'
+import { toSupplier } from './provenance.ts'
 
 /** Further volumes of a node are not adopted. Those that the scheduler creates are not limited. */
 const MAX_ADOPTED_PER_NODE = 2_000
@@ -123,6 +125,7 @@ function hasLeft(view: WriteView, nodeId: string): boolean {
 function takeOver(view: WriteView, volume: Volume, node: Node, here: Volume | undefined): void {
   if (!hasLeft(view, volume.nodeId) || volume.operation || (here && !isUncreated(here))) return
   let next: Volume = { ...withOwner(volume, nameOfNode(node)), missing: false, setBack: false, unmovable: '' }
+  if (volume.suppliedBy?.nodeId === volume.nodeId) next = { ...next, suppliedBy: toSupplier(view, node) }
   // A task was assigned to the node before this report. Its slot gets the volume that it would have found there.
   for (const { serviceName, slots } of here?.claims ?? [])
     for (const slot of slots)
@@ -150,6 +153,7 @@ function adopt(view: WriteView, node: Node, found: FoundVolume, identity: Pick<V
     hasContainers,
     generation,
     origin: findKeptOrigin(view, name, node.id),
+    suppliedBy: toSupplier(view, node),
   }
   view.create('volume', volume)
   claimForEarlierUsers(view, volume)
@@ -190,8 +194,16 @@ export function writeAbsent(
   if (former.length < volume.former.length) view.update('volume', { ...volume, former })
   else if (volume.nodeId !== node.id || volume.secretHash !== secretHash) return
   else if (foreign && isUncreated(volume)) forget(view, volume)
-  else if (volume.removing || (removed && !volume.operation)) view.remove('volume', volume.id)
+  else if (volume.removing || (removed && !volume.operation)) writeRemoval(view, volume)
   else if (!volume.missing || setBack !== volume.setBack) view.update('volume', { ...volume, missing: true, setBack })
+}
+
+/** The volume's backups remember its nodes. A restore then knows which of them can have the removed data. */
+function writeRemoval(view: WriteView, { id, origin }: Volume): void {
+  view.remove('volume', id)
+  const repository = view.get('backupRepository', repositoryOf(id))
+  if (repository?.volume !== undefined && origin !== undefined)
+    view.update('backupRepository', { ...repository, volume: { ...repository.volume, origin } })
 }
 
 /** Lets the tasks use a volume that is not the cluster's concern. */

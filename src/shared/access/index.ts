@@ -43,7 +43,7 @@ export { findBuildContainment, findHostUse, findTaskContainment, isContained, na
 export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, listCredentials } from './credentials.ts'
 export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
-export { judgeDumpNode, judgeRestore, judgeRestoredVolume } from './restores.ts'
+export { judgeDumpNode, judgeRestore, judgeRestoredVolume, listAssignedNodes, listBackedUpNodes } from './restores.ts'
 export { listDomainGrants } from './routes.ts'
 export { judgeEntry, judgeOneOff, requireEntryRights } from './entry.ts'
 export { judgeResources, judgeSize, judgeVolumeLimit } from './limits.ts'

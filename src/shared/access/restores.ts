@@ -1,5 +1,5 @@
-/** Judges a deployer's restore of a backup. */
-import { NodeRole, type Node, type Volume } from '../../../proto/gen/objects.ts'
+/** Judges a deployer's restore, and the node from which the data would come. */
+import { NodeRole, type Node, type Volume, type BackupRepository } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { judgeVolumeLimit } from './limits.ts'
 import { judgeName } from './names.ts'
@@ -37,4 +37,15 @@ export function judgeDumpNode(caller: Deployer, labels: Volume['labels'], node: 
   const { user } = withinStack(caller, ownerOf(labels))
   if (user.spec?.workersOnly === true && node.role === NodeRole.MANAGER)
     throw refusal(user, 'Node', 'restore a dump on a manager', { advice: 'name a worker with --node' })
+}
+
+/** Returns the nodes to which the managers have assigned a volume. A volume that a node has only reported has none. */
+export function listAssignedNodes({ claims, suppliedBy, acceptedBy, nodeId, origin }: Volume): readonly string[] {
+  const isAssigned = suppliedBy === undefined ? claims.length > 0 : acceptedBy.length > 0
+  return isAssigned ? [nodeId, ...(origin?.nodeIds ?? [])] : []
+}
+
+/** As `listAssignedNodes`, from what the managers have recorded with the volume's backups. */
+export function listBackedUpNodes({ volume, backups }: BackupRepository): readonly string[] {
+  return [...new Set([volume, ...backups].flatMap((each) => each?.origin?.nodeIds ?? []))]
 }

@@ -66,6 +66,9 @@ export const SPARE_IMAGES_LEVEL = 8
 /** Needed for builds with named contexts, or with only a part of their context. An earlier build would ignore both. */
 export const BUILD_CONTEXTS_LEVEL = 8
 
+/** Needed to record which node has supplied a volume's data, and which replicas get no more data. An earlier build drops both. */
+export const NODE_TRUST_LEVEL = 9
+
 /** Needed for contained stacks, and for what nodes report for them. An earlier build drops all of that. */
 export const CONTAINMENT_LEVEL = 8
 

@@ -156,7 +156,7 @@ function toPrintable(text: string): string {
 
 /** Returns the parts of a record on which nodes act. Their change needs a new version. */
 function forNodes({ copies, terms, revoked }: Replication): string {
-  const nodes = copies.map(({ nodeId, standbySince }) => `${nodeId}:${standbySince}`)
+  const nodes = copies.map(({ nodeId, standbySince, excluded = false }) => `${nodeId}:${standbySince}:${excluded}`)
   return `${nodes.join()} ${Object.values(terms ?? {}).join()} ${revoked}`
 }
 

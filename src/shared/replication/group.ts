@@ -13,6 +13,8 @@ export interface Group {
   readonly nodes: ReadonlyMap<string, NodeSummary>
   /** Returns whether the node has btrfs, is active, and meets the constraints of the group's services. */
   suits(nodeId: string): boolean
+  /** Returns whether the node must get no more data, because it does not meet those constraints. */
+  excludes(nodeId: string): boolean
   /** Returns why the tasks could not start on a suitable node, as a clause after its name. '' if they could. */
   lacks(nodeId: string): string
   /** Returns whether a user has removed the node from the cluster. */

@@ -53,6 +53,20 @@ function isForced({ forcedNodeId }: Replication): boolean {
   return forcedNodeId !== ''
 }
 
+/** The target of a move needs the data until that move has ended. */
+const isExcluded = (group: Group, nodeId: string): boolean =>
+  group.excludes(nodeId) && group.operation?.nodeId !== nodeId
+
+/** A new owner sends data before its first report. By then, it must know if the previous owner is excluded. */
+function withExclusions(group: Group, record: Replication): Replication {
+  const copies = record.copies.map((copy) => (isExcluded(group, copy.nodeId) ? toExcludedCopy(copy.nodeId) : copy))
+  return { ...record, copies }
+}
+
+function toExcludedCopy(nodeId: string): VolumeCopy {
+  return { nodeId, current: false, standbySince: 0, acknowledged: false, excluded: true }
+}
+
 export function decide(group: Group, sightings: readonly Sighting[], recoveredAtMs: number): Decision {
   if (group.operation?.isTakeover === true) return { records: sightings.map(({ record }) => record) }
   if (sightings.some(({ record }) => record.recoveredAtMs !== recoveredAtMs))
@@ -62,7 +76,7 @@ export function decide(group: Group, sightings: readonly Sighting[], recoveredAt
   const isLost = ({ owner, record, silentForMs }: Sighting): boolean =>
     silentForMs >= group.options.waitMs || (owner === undefined && record.revoked) || (isForced(record) && isDown)
   if (sightings.some(isLost)) return decideWithoutOwner(group, sightings)
-  if (sightings.some(({ owner }) => owner === undefined)) return { records: sightings.map(({ record }) => record) }
+  if (sightings.some(({ owner }) => owner === undefined)) return { records: sightings.map(({ record }) => withExclusions(group, record)) }
   const successor = findSuccessorOfFailedDisk(group, sightings)
   if (successor !== undefined) return decideTakeover(group, sightings, successor)
   const nodeIds = placeCopies(group, sightings)
@@ -139,6 +153,7 @@ function decideWithOwner(group: Group, sighting: Sighting, nodeIds: readonly str
   const { record } = sighting
   const { everyMs, waitMs, maxLagMs, automatic } = group.options
   const copies = nodeIds.map((nodeId) => {
+    if (isExcluded(group, nodeId)) return toExcludedCopy(nodeId)
     const lacks = group.lacks(nodeId)
     return { ...decideCopy(group, sighting, nodeId), ...(lacks !== '' && { lacks }) }
   })
@@ -178,6 +193,11 @@ function decideCopy(group: Group, { record, owner }: Sighting, nodeId: string): 
   }
 }
 
+/** Returns the ids of the nodes to which the owner sends data. */
+export function listReceivers({ copies }: Pick<Replication, 'copies'>): readonly string[] {
+  return copies.filter(({ excluded }) => !excluded).map(({ nodeId }) => nodeId)
+}
+
 /** Returns true if the copy would take over now. */
 export const isReady = ({ acknowledged, lacks }: VolumeCopy): boolean => acknowledged && lacks === undefined
 
@@ -202,10 +222,11 @@ function explainCopies(group: Group, sighting: Sighting, copies: readonly Volume
   }
   const reasons = copies
     .filter((copy) => !current.includes(copy))
-    .map(({ nodeId }) => {
+    .map(({ nodeId, excluded }) => {
+      if (excluded) return `${nameNode(group, nodeId)}: excluded by the constraints, so it has only older data`
       const isDown = group.nodes.get(nodeId)?.downForMs !== undefined
       return `${nameNode(group, nodeId)}: ${isDown ? 'down' : sighting.copies.get(nodeId)?.problem || 'copying'}`
     })
-  if (copies.length + 1 < wanted) reasons.push('no other active node has btrfs and meets the constraints')
+  if (listReceivers({ copies }).length + 1 < wanted) reasons.push('no other active node has btrfs and meets the constraints')
   return `${current.length + 1} of ${wanted} copies (${reasons.join('; ')})`
 }

@@ -273,10 +273,11 @@ function renewVariables(view: WriteView, stack: string, { number, content: { var
   if (sizeOf(renewed) <= MAX_CONTENT_BYTES) view.update('releaseContent', renewed)
 }
 
-function isRepetition(view: ReadView, stack: string, { steps, shown, commit, content }: PlannedRelease): boolean {
+function isRepetition(view: ReadView, stack: string, planned: PlannedRelease): boolean {
+  const { steps, shown, commit, content, preparations } = planned
   const [newest] = listReleases(view, stack)
   if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
-  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length > 0
+  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + preparations.length > 0
   return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 

@@ -23,6 +23,7 @@ import { askAboutMistakes } from './mistakes.ts'
 import { listContainmentWarnings, planDefaultContainment } from './plan-containment.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
+import { planExcludedNodes } from './plan-excluded-nodes.ts'
 import { planFiles, planUnusedFiles } from './plan-files.ts'
 import { planNetworks, planUnusedNetworks } from './plan-networks.ts'
 import { planPoints, withPointStep } from './plan-points.ts'
@@ -110,6 +111,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     planUnusedNetworks(draft, wanted)
   }
   askAboutStrandedVolumes(draft, services)
+  planExcludedNodes(draft, services)
   draft.warnings.push(...listContainmentWarnings(view, existing, services))
   if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>

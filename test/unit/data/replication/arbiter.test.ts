@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
 import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
 import { nameNode } from '../../../../src/shared/replication/group.ts'
-import { Arbiter, parseOptions, type NodeSummary, type Review } from '../../../../src/shared/replication/index.ts'
+import { Arbiter, listReceivers, parseOptions, type NodeSummary, type Review } from '../../../../src/shared/replication/index.ts'
 
 /** A volume on node a, in a cluster with the nodes a to d. */
 class Scene {
@@ -18,6 +18,7 @@ class Scene {
   obstacle = ''
   failedId = ''
   unsuitedId = ''
+  excludedIds: readonly string[] = []
   enforcesLeases = true
 
   constructor(options: Record<string, string> = {}) {
@@ -41,7 +42,8 @@ class Scene {
     const { nodes, obstacle, record } = this
     const volumes = [{ id: 'v', epoch: 0, sizeBytes: 0, record }]
     const rest = {
-      suits: (id: string) => id !== this.unsuitedId,
+      suits: (id: string) => id !== this.unsuitedId && !this.excludedIds.includes(id),
+      excludes: (id: string) => this.excludedIds.includes(id),
       isRemoved: () => false,
       lacks: () => '',
       hasFailed: (id: string) => id === this.failedId,
@@ -156,6 +158,29 @@ test('a copy leaves a node that is drained or does not meet the constraints, and
   )
   scene.renew({ b: 0, c: 0 })
   assert.deepEqual(scene.copies, ['c'])
+})
+
+test('a node that a new constraint excludes gets no more data, and keeps its replica until that is replaced', () => {
+  const scene = protect()
+  const { version } = scene.record!
+  scene.excludedIds = ['b', 'c', 'd']
+  scene.renew({ b: 0 })
+  assert.deepEqual([scene.copies, listReceivers(scene.record!)], [['b'], []])
+  assert.ok(scene.record!.version > version)
+  assert.match(scene.record!.notice, /^1 of 2 copies \(b: excluded by the constraints.*no other active node/)
+  scene.excludedIds = ['b']
+  scene.renew({ b: 0 })
+  assert.deepEqual([scene.copies, listReceivers(scene.record!)], [['b', 'c'], ['c']])
+  scene.renew({ b: 0, c: 0 })
+  assert.deepEqual([scene.copies, scene.record!.notice], [['c'], ''])
+})
+
+test('the first record of a new owner already excludes the previous one', () => {
+  const scene = new Scene()
+  scene.record = { ...scene.record!, ownerId: 'b' }
+  scene.excludedIds = ['b']
+  scene.review()
+  assert.deepEqual([scene.copies, listReceivers(scene.record)], [['b'], []])
 })
 
 test('a replicated volume says why it has too few copies', () => {

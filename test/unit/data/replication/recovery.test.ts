@@ -15,6 +15,7 @@ const GROUP: Group = {
   options: parseOptions({}),
   nodes: new Map(['a', 'b', 'c'].map((id) => [id, { hostname: id, zone: '', downForMs: undefined, load: 0 }])),
   suits: () => true,
+  excludes: () => false,
   lacks: () => '',
   isRemoved: () => false,
   hasFailed: () => false,

@@ -1,0 +1,103 @@
+/**
+ * Keeps a worker's data out of services whose constraints exclude that worker. Any node can report a volume of any name,
+ * and a service may run what it finds there. See "Data that a worker supplies" in docs/design/volumes.md. Pure.
+ */
+import { NodeRole, type Node, type TaskSpec, type Volume } from '../../../proto/gen/objects.ts'
+import { NODE_TRUST_LEVEL } from '../../shared/base/feature-level.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { belongsOn } from '../placement/index.ts'
+import type { ReadView } from '../store/index.ts'
+import { listStackMembers } from './folders.ts'
+import { expandFor, findNameOn, mountsVolume, nameOfNode, serviceNameOf, toUser, trackedMounts } from './mounts.ts'
+import type { NodeName, VolumeUser } from './mounts.ts'
+import { destinationOf } from './operations.ts'
+
+/** A volume that a task may use only with an admin's consent. */
+export interface UntrustedVolume {
+  readonly volume: Volume
+  readonly supplier: NodeName
+}
+
+export const recordsProvenance = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= NODE_TRUST_LEVEL
+
+const stackOfTask = ({ serviceAnnotations }: VolumeUser): string => ownerOf(serviceAnnotations?.labels)
+
+/** Returns the value of `Volume.suppliedBy` for data that only this node vouches for. */
+export function toSupplier(view: ReadView, node: Node): NodeName | undefined {
+  return recordsProvenance(view) && node.role !== NodeRole.MANAGER ? nameOfNode(node) : undefined
+}
+
+/** Returns the node from which the data comes, unless the managers have assigned it to that node for this stack. */
+export function findSupplier(view: ReadView, volume: Volume, stack: string): NodeName | undefined {
+  if (volume.acceptedBy.includes(stack)) return undefined
+  if (volume.suppliedBy !== undefined) return volume.suppliedBy
+  // Without claims, only a user's move or restore raises the epoch.
+  const isAssigned = volume.claims.length === 0 ? volume.epoch > 0 : isClaimedBy(view, volume, stack)
+  return isAssigned ? undefined : { nodeId: volume.nodeId, hostname: volume.hostname }
+}
+
+/** The volume's labels do not count, because its node reports them. */
+function isClaimedBy(view: ReadView, { origin, claims }: Volume, stack: string): boolean {
+  if (origin?.stack === stack) return true
+  return claims.some(({ serviceName }) => {
+    const [service] = view.byName('service', serviceName)
+    if (service !== undefined) return ownerOf(service.spec?.annotations?.labels) === stack
+    return !origin?.stack && serviceName.startsWith(`${stack}_`)
+  })
+}
+
+const hasConstraints = (spec: TaskSpec | undefined): boolean => (spec?.placement?.constraints.length ?? 0) > 0
+
+/** Nobody knows any more which constraints a removed node has met. */
+function excludesWorker(view: ReadView, spec: TaskSpec | undefined, { nodeId }: NodeName): boolean {
+  const node = view.get('node', nodeId)
+  return node === undefined ? hasConstraints(spec) : node.role !== NodeRole.MANAGER && !belongsOn(spec, node)
+}
+
+/** @param nodeId the node to which the task is bound; '' if it may run on any */
+export function listUntrustedOn(view: ReadView, task: VolumeUser, nodeId: string): readonly UntrustedVolume[] {
+  if (!hasConstraints(task.spec)) return []
+  const bound = view.get('node', nodeId)
+  const toName = (source: string): string =>
+    bound ? findNameOn(view, task, source, bound) : expandFor(source, task, { nodeId, hostname: '' })
+  const isReachable = (volume: Volume): boolean => {
+    const node = view.get('node', destinationOf(volume))
+    return node !== undefined && (nodeId === '' ? belongsOn(task.spec, node) : node.id === nodeId)
+  }
+  return trackedMounts(task.spec)
+    .flatMap(({ source }) => view.byName('volume', toName(source)))
+    .filter(isReachable)
+    .flatMap((volume) => {
+      const supplier = findSupplier(view, volume, stackOfTask(task))
+      return supplier && excludesWorker(view, task.spec, supplier) ? { volume, supplier } : []
+    })
+}
+
+export function formatUntrusted({ volume, supplier }: UntrustedVolume, serviceName: string): string {
+  return (
+    `volume ${volume.name} has data from node ${supplier.hostname}, which the constraints of ${serviceName} exclude, ` +
+    'and which was never asked to store it for this stack'
+  )
+}
+
+export function adviseOnUntrusted({ volume }: UntrustedVolume): string {
+  return `an admin accepts the data with "essaim volume move ${volume.id} NODE", or deletes it with "essaim volume rm --force ${volume.id}"`
+}
+
+export function withAcceptance(volume: Volume, stack: string): Volume {
+  return volume.acceptedBy.includes(stack) ? volume : { ...volume, acceptedBy: [...volume.acceptedBy, stack] }
+}
+
+/**
+ * Accepts the data for the stack of a task that claims it, if all services of the stack that mount it may run on its
+ * supplier. The scheduler could have created the volume there, so later moves need no consent.
+ */
+export function withImpliedAcceptance(view: ReadView, volume: Volume, task: VolumeUser): Volume {
+  const { suppliedBy } = volume
+  const stack = stackOfTask(task)
+  if (suppliedBy === undefined || volume.acceptedBy.includes(stack)) return volume
+  const services = [...view.byName('service', serviceNameOf(task)), ...listStackMembers(view, stack)]
+  const users = [task, ...services.map((service) => toUser(service, task.slot))]
+  const isExcluded = users.some((user) => mountsVolume(user, volume) && excludesWorker(view, user.spec, suppliedBy))
+  return isExcluded ? volume : withAcceptance(volume, stack)
+}
