@@ -1,10 +1,11 @@
 /** Computes what is backed up when. Pure. */
 import { BackupItem, VolumeSource, type BackupOverview } from '../../../proto/gen/backup.ts'
-import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
+import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { createdDateOf, isInFuture, toWaitStart } from '../../shared/base/dates.ts'
 import { formatStrayData } from '../../shared/base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'
 import type { Times } from '../automation/index.ts'
+import { isSameTask } from '../task-rules/same-spec.ts'
 import { listNeededImages } from './images.ts'
 import { countRestores } from './state/index.ts'
 import { isAutomationPaused } from '../service-state.ts'
@@ -28,6 +29,7 @@ import {
 } from './coverage.ts'
 import { planTest } from './tests.ts'
 import { planBackup } from './timing.ts'
+import { BACKUP } from './policy.ts'
 
 /**
  * - `off`: the cluster makes no backups.
@@ -255,7 +257,8 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
   const wanted = dumper ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING) : []
   // The files of a service that is scaled to zero are saved instead.
   if (dumper === undefined || wanted.length === 0) return source
-  const containerId = wanted.find(({ status }) => status?.state === TaskState.RUNNING)?.status?.container?.containerId
+  const running = wanted.filter(({ status }) => status?.state === TaskState.RUNNING)
+  const containerId = running.find((task) => mayRunDump(dumper.service, task))?.status?.container?.containerId
   if (containerId !== undefined) return { ...source, containerId, dumpCommand: dumper.policy.dump?.command ?? '' }
   return {
     ...source,
@@ -297,4 +300,11 @@ function formatAge(ms: number): string {
   const minutes = Math.max(0, Math.floor(ms / 60_000))
   if (minutes < 120) return `${minutes}m`
   return minutes < 48 * 60 ? `${Math.floor(minutes / 60)}h` : `${Math.floor(minutes / (24 * 60))}d`
+}
+
+/** The author of a dump command was authorised for the service's present spec. An older task may have more privileges. */
+function mayRunDump({ spec }: Service, task: Task): boolean {
+  const label = `${BACKUP}.dump`
+  if (task.serviceAnnotations?.labels[label] === spec?.annotations?.labels[label]) return true
+  return isSameTask(spec?.task, task.spec && { ...task.spec, placement: spec?.task?.placement })
 }

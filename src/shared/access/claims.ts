@@ -9,7 +9,7 @@ import { CONFINED_LABEL } from '../http-routes/index.ts'
 import { isScaling, keepOffManagers } from './changes.ts'
 import { findPrefix } from './names.ts'
 import { withinStack } from './stack-grants.ts'
-import { containerIn, isPlainVolume, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
+import { containerIn, judgeFiles, requireNetwork, withServiceName } from './tasks.ts'
 import { grantsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
 /** Returns the stack that the labels name, or else that of the stored object, or else that of the name's prefix. */
@@ -86,31 +86,25 @@ export function withoutShortName(
   return { ...config, aliases: config.aliases.filter((alias) => `${stack}_${alias}` !== name) }
 }
 
-const formatDriver = ({ volume }: Mount): string =>
-  [volume?.driverName || 'local', ...Object.keys(volume?.driverOptions ?? {}).sort()].join()
+/** Names the owner in each mount of the user's volumes. The node then refuses a volume of another owner, or with a device. */
+export function claimMounts({ user }: Deployer, serviceName: string, mounts: readonly Mount[]): readonly Mount[] {
+  return mounts.map((mount) => {
+    const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, serviceName))
+    if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
+      return mount
+    const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
+    return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
+  })
+}
 
-/** Adds no label to what the service already runs, because that would replace its tasks. */
 function claimContainer(
   deployer: Deployer,
   { stack, name }: { readonly stack: string; readonly name: string },
   container: ContainerSpec,
   current: ContainerSpec | undefined,
 ): ContainerSpec {
-  const { user } = deployer
-  const claimMount = (mount: Mount): Mount => {
-    const owner = findPrefix(grantsOf(user, 'Stacks'), withServiceName(mount.source, name))
-    if (mount.type !== MountType.VOLUME || owner === undefined || grantsOf(user, 'Volumes').includes(mount.source))
-      return mount
-    const known = current?.mounts.find(({ type, source }) => type === mount.type && source === mount.source)
-    // Without the driver or options that an admin has written, the mount would still find that volume.
-    const isUnchanged = known && !known.volume?.labels[OWNER_LABEL] && formatDriver(known) === formatDriver(mount)
-    if (isUnchanged && isPlainVolume(deployer, mount.source, name)) return mount
-    // With this label, the node refuses an existing volume of another owner.
-    const volume = mount.volume ?? { noCopy: false, labels: {}, driverName: '', driverOptions: {}, subpath: '' }
-    return { ...mount, volume: { ...volume, labels: { ...volume.labels, [OWNER_LABEL]: owner } } }
-  }
   // Otherwise the container would get this label from its image.
   const needsLabel = current?.image !== container.image || STACK_LABEL in current.labels
   const labels = needsLabel ? { [STACK_LABEL]: stack, ...container.labels } : container.labels
-  return { ...container, labels, mounts: container.mounts.map(claimMount) }
+  return { ...container, labels, mounts: claimMounts(deployer, name, container.mounts) }
 }

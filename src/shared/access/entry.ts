@@ -2,9 +2,10 @@
 import type { Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { judgeResources, toSingleReplica } from './limits.ts'
-import { findDeployer, stackAccountId } from './stack-grants.ts'
-import { judgeShell } from './tasks.ts'
+import { findDeployer, stackAccountId, withinStack } from './stack-grants.ts'
+import { judgeShell, containerIn, judgeMountedVolumes } from './tasks.ts'
 import { mayDeploy, refusal, type Deployer } from './users.ts'
+import { claimMounts } from './claims.ts'
 
 /**
  * Returns whose rights count in a stack: the user's own, or in a preview of one of its stacks those of the preview.
@@ -30,7 +31,25 @@ export function requireEntryRights(deployer: Deployer, stack: string): Deployer 
 export function judgeEntry(deployer: Deployer, task: Task): void {
   if (task.oneOff !== undefined && task.oneOff.userId !== deployer.user.id)
     throw refusal(deployer.user, '', "enter another user's command")
-  judgeShell(requireEntryRights(deployer, ownerOf(task.serviceAnnotations?.labels)), task)
+  const rights = requireTaskRights(deployer, task)
+  judgeShell(rights, task)
+  judgeMountedVolumes(rights, task, containerIn(task.spec)?.mounts ?? [])
+}
+
+function requireTaskRights(deployer: Deployer, { serviceAnnotations }: Task): Deployer {
+  const stack = ownerOf(serviceAnnotations?.labels)
+  return withinStack(requireEntryRights(deployer, stack), stack)
+}
+
+/**
+ * Returns a deployer's one-off task with the owners of its volumes, because nobody knows its node yet.
+ * @throws permission-denied `not-granted`
+ */
+export function claimOneOff(deployer: Deployer, task: Task): Task {
+  const container = containerIn(task.spec)
+  if (task.spec === undefined || container === undefined) return task
+  const mounts = claimMounts(requireTaskRights(deployer, task), task.serviceAnnotations?.name ?? '', container.mounts)
+  return { ...task, spec: { ...task.spec, runtime: { $case: 'container', value: { ...container, mounts } } } }
 }
 
 /** Allows a new one-off task. @throws permission-denied `not-granted` */

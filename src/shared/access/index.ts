@@ -6,7 +6,7 @@
  *    lists, names, ids and logs all follow from it (`visible.ts`).
  * 3. `judgeChange` decides about each object that a call writes, in the transaction that writes it. It sees the object
  *    as it would be stored, so it does not matter which route, API version or rollback has produced it (`changes.ts`).
- * 4. `judgeEntry` decides about `exec`, `cp`, `port-forward` and `stack run`, by the spec of the task.
+ * 4. `judgeEntry` decides about `exec`, `cp`, `port-forward` and `stack run`, by the spec and the volumes of the task.
  * 5. `mayAuthorRun` and `mayAuthorReach` decide whether another user, also an admin, may use what a deployer has chosen.
  *
  * Everything that is not allowed here is refused: kinds of objects, fields of a service (see `safeRow` in
@@ -45,7 +45,7 @@ export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type Held
 export { isSharedImage, judgeRegistry, loadedName, loadedPrefix } from './images.ts'
 export { judgeDumpNode, judgeRestore, judgeRestoredVolume, listAssignedNodes, listBackedUpNodes } from './restores.ts'
 export { listDomainGrants } from './routes.ts'
-export { judgeEntry, judgeOneOff, requireEntryRights } from './entry.ts'
+export { claimOneOff, judgeEntry, judgeOneOff, requireEntryRights } from './entry.ts'
 export { judgeResources, judgeSize, judgeVolumeLimit } from './limits.ts'
 export { findPrefix, listKnownStacks } from './names.ts'
 export { findDeployer, inStack, listStackAccounts, stackAccountId, withGrantsOf, withPreviews } from './stack-grants.ts'

@@ -1,5 +1,5 @@
 /** Judges what the tasks of a service can reach: the host, and objects of other stacks. */
-import { Mount, MountType, ServiceSpec, type Annotations } from '../../../proto/gen/objects.ts'
+import { Mount, MountType, ServiceSpec, type Annotations, TaskState } from '../../../proto/gen/objects.ts'
 import type { ContainerSpec, Network, Task, TaskSpec, Volume } from '../../../proto/gen/objects.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findAdminField } from '../service-spec/index.ts'
@@ -50,6 +50,7 @@ export function judgeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annot
     if (mount.type === MountType.VOLUME) judgeVolumeMount(deployer, mount, service?.name ?? '')
     else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) judgeHostMount(deployer, mount)
   }
+  judgeRunningVolumes(deployer, service?.name ?? '', container)
   judgeFiles(deployer, container)
   for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
   // Such a task joins the node's default bridge, where it reaches the containers of everybody.
@@ -156,16 +157,53 @@ function judgeVolumeMount(deployer: Deployer, { source, volume }: Mount, service
   if (pattern === undefined) return
   judgeName(deployer, stack, MOUNTS, pattern)
   if (listVolumes(deployer, pattern).some((stored) => ownerOf(stored.labels) !== stack)) throw refused
-  if (!(OWNER_LABEL in labels) && !isPlainVolume(deployer, source, serviceName)) throw refused
+  if (!(OWNER_LABEL in labels) && !isKnownVolume(deployer, source, pattern)) throw refused
+}
+
+/** Returns whether a mount gets a new volume, or a node has reported one of its name. */
+function isKnownVolume(deployer: Deployer, source: string, pattern: string): boolean {
+  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ secretHash }) => secretHash !== '')
 }
 
 /**
- * Returns whether a mount needs no check on the node: it gets a new volume, or one that a node has reported. Nodes
- * report no volume with a device or a plugin.
+ * Judges the volumes that a task really has. On its node, a name may mean a host directory, although it means a plain
+ * volume on all others. The cluster has objects only for plain volumes, and the task has their ids.
+ *
+ * @throws permission-denied `not-granted`
  */
-export function isPlainVolume(deployer: Deployer, source: string, serviceName: string): boolean {
-  const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
-  return source.includes('.Task.ID') || listVolumes(deployer, pattern).some(({ secretHash }) => secretHash !== '')
+export function judgeMountedVolumes({ user, facts }: Deployer, task: Task, mounts: readonly Mount[]): void {
+  const volumes = task.volumeIds.flatMap((id) => facts.get('volume', id) ?? [])
+  for (const { type, source, volume } of mounts) {
+    const isCheckedByNode = OWNER_LABEL in (volume?.labels ?? {})
+    const isNew = source === '' || source.includes('.Task.ID')
+    if (type !== MountType.VOLUME || isCheckedByNode || isNew || grantsOf(user, 'Volumes').includes(source)) continue
+    if (!volumes.some((each) => isMountedAs(task, source, each)))
+      throw refusal(user, MOUNTS, `use the volume ${source}, which may have a device or a plugin`, ['Volumes', source])
+  }
+}
+
+function isMountedAs({ slot, serviceId, serviceAnnotations }: Task, source: string, volume: Volume): boolean {
+  const { nodeId } = volume.namedFor ?? volume
+  const values: Record<string, string> = {
+    'Task.Slot': slot === 0 ? nodeId : String(slot),
+    'Node.ID': nodeId,
+    'Service.ID': serviceId,
+  }
+  const template = withServiceName(source, serviceAnnotations?.name ?? '')
+  return template.replaceAll(HARMLESS_PLACEHOLDER, (_, key: string) => values[key] ?? '') === volume.name
+}
+
+/** A change may leave the service's tasks running, and give the user's commands or images to their volumes. */
+function judgeRunningVolumes(deployer: Deployer, serviceName: string, { mounts }: ContainerSpec): void {
+  const { facts } = deployer
+  const sources = new Set(mounts.filter(({ type }) => type === MountType.VOLUME).map(({ source }) => source))
+  if (sources.size === 0) return
+  const service = [...facts.list('service')].find((each) => nameOf(each) === serviceName)
+  for (const task of service ? facts.tasks({ serviceId: service.id }) : []) {
+    if (task.desiredState > TaskState.COMPLETE || task.status?.state !== TaskState.RUNNING) continue
+    const kept = containerIn(task.spec)?.mounts.filter(({ source }) => sources.has(source))
+    judgeMountedVolumes(deployer, task, kept ?? [])
+  }
 }
 
 function listVolumes({ facts }: Deployer, pattern: string): readonly Volume[] {

@@ -3,16 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
-import {
-  ADMIN,
-  inStack,
-  judgeEntry,
-  judgeOneOff,
-  judgeSize,
-  requireEntryRights,
-  withConstraintOf,
-  type Deployer,
-} from '../../../shared/access/index.ts'
+import { ADMIN, inStack, judgeEntry, judgeOneOff, judgeSize, requireEntryRights, withConstraintOf, type Deployer, claimOneOff } from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'
@@ -94,7 +85,7 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
     if (deployer) judgeSize(deployer, asked)
     validateServiceSpec(asked)
     const confined = deployer ? withConstraintOf(inStack(view, deployer.user, stack), asked) : asked
-    const task = { ...wanted, spec: confined.task }
+    const task = deployer ? claimOneOff(deployer, { ...wanted, spec: confined.task }) : wanted
     if (deployer) judgeOneOff(deployer, task)
     view.create('task', task)
   }
