@@ -1,15 +1,10 @@
 /** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/routes/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
-import {
-  WantedStack,
-  type ReleaseReply,
-  type ReleaseRequest,
-  type ReleaseSelector,
-} from '../../../proto/gen/releases.ts'
+import { WantedStack, type ReleaseReply, type ReleaseRequest, type ReleaseSelector, type VariablesTarget } from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
 import { isPlaceholder, usesContexts } from '../../shared/base/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
-import { failedPrecondition, invalidArgument, naming, withSubject } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, naming, withSubject, hasClass } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
@@ -29,6 +24,8 @@ export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pi
   readonly peers: DataCheckDeps['peers']
   /** Returns the cluster's level. A deployer's `control` may not read the cluster. */
   featureLevel(signal: AbortSignal): Promise<number>
+  /** Returns a way to pin images with the permissions of each other author of the stack's variables, by author. */
+  findVariableAuthors(stack: string, signal: AbortSignal): Promise<ReadonlyMap<string, ServiceRouteDeps['pinImages']>>
 }
 
 type ReleaseCaller = Pick<RouteContext, 'user' | 'version' | 'signal'>
@@ -148,7 +145,8 @@ export async function toReleaseRequest(
     if (sent.RollbackTo !== undefined || sent.Services?.some(({ Build, Shipped }) => Build ?? Shipped))
       throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')
     const { wanted: changed, ...facts } = sent.Services ? await readWanted(ctx, deps, stack, sent) : NOTHING_SENT
-    const value = { changed, settingsDigest: sent.SettingsDigest ?? '' }
+    const proofs = changed ? await proveImages(ctx, deps, stack, changed) : []
+    const value = { changed, proofs, settingsDigest: sent.SettingsDigest ?? '' }
     const openPorts = await findOpenPorts(deps, stack, undefined, ctx.signal)
     return { ...options, ...facts, openPorts, target: { $case: 'variables', value } }
   }
@@ -169,6 +167,37 @@ export async function toReleaseRequest(
   const { wanted, ...facts } = await readWanted(ctx, deps, stack, sent)
   const openPorts = await findOpenPorts(deps, stack, wanted, ctx.signal)
   return { ...options, ...facts, openPorts, target: { $case: 'wanted', value: wanted } }
+}
+
+/** Looks the final images up again, with the permissions of those whose templates or values may have chosen them. */
+async function proveImages(
+  { signal, version }: ReleaseCaller,
+  deps: ReleaseRouteDeps,
+  stack: string,
+  { services }: WantedStack,
+): Promise<VariablesTarget['proofs']> {
+  const authors = await deps.findVariableAuthors(stack, signal)
+  const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
+  const { services: existing } = await deps.control.listServices(ofStack, signal)
+  const proofs: VariablesTarget['proofs'][number][] = []
+  for (const { name, spec, preStartOf } of services) {
+    if (spec?.task?.runtime?.$case !== 'container') continue
+    const current = existing.find((service) => nameOf(service) === (preStartOf || name))
+    const query = new Query(new URLSearchParams())
+    const request = { signal, version, headers: {}, query, params: { id: current?.id ?? '' } }
+    // The caller's login proves nothing about an author.
+    const runtime = { $case: 'container', value: { ...spec.task.runtime.value, registryAuth: '' } } as const
+    for (const [author, pinImages] of authors) {
+      try {
+        const pinned = await pinImages(request, { ...spec, task: { ...spec.task, runtime } }, current?.spec)
+        proofs.push(...imagesIn(pinned.spec.task).map((image) => ({ author, image })))
+      } catch (error) {
+        // Without a proof, the release asks.
+        if (!hasClass(error, 'permission-denied')) throw error
+      }
+    }
+  }
+  return proofs
 }
 
 const NOTHING_SENT = { wanted: undefined, emptyData: [], warnings: [] }

@@ -167,6 +167,8 @@ export function createAdminDeps(
         ? { spec, warnings: [] }
         : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
     featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
+    findVariableAuthors: async (stack, signal) =>
+      (await import('../users/scoped-routes.ts')).findVariableAuthors(parts, control, { stack, callerId: '', signal }),
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => madeUpName(systemRandom, 0),
   }

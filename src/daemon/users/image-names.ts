@@ -1,15 +1,17 @@
 /** Finds the base images of a release's builds. A deployer may build on the images that it may run (`images.ts`). */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { isSharedImage, isStackAccount, judgeRegistry, loadedName } from '../../shared/access/index.ts'
+import { isSharedImage, isStackAccount, judgeRegistry, loadedName, loadedPrefix } from '../../shared/access/index.ts'
 import type { DistributionInspect } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
-import { dataLoss, EssaimError, failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { dataLoss, EssaimError, failedPrecondition, messageOf, hasCode } from '../../shared/base/errors.ts'
 import type { ImageNames } from '../../stacks/images/contract.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import { familiarName, parseReference } from '../../runtime/image/reference.ts'
 import { createImageResolver, type OtherManagers } from '../serve-api/image-resolver.ts'
 
 const FIELD = 'FROM'
+/** Beyond this number, all proofs are forgotten, and the registries are asked again. */
+const MAX_PROOFS = 1_000
 
 /** Only releases from git are made by the account of a stack. */
 export const adviseLogin = (deployer: StoredUser | undefined): string =>
@@ -33,7 +35,9 @@ function namesFor(deployer: StoredUser | undefined, repository: string): readonl
 export function createImageNames(images: ImageService, { peers, remoteEngine }: OtherManagers): ImageNames {
   // A build knows the base images of earlier releases itself.
   const resolver = createImageResolver(images, { peers, remoteEngine })
-  return {
+  // What a registry has shown to a deployer. Its next builds then also work while that registry is down.
+  const proofs = new Set<string>()
+  const names: ImageNames = {
     async findOnManagers(deployer, name, signal) {
       const reference = parseReference(name)
       for (const repository of namesFor(deployer, familiarName(reference))) {
@@ -60,7 +64,24 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
         })
       const pinned = toPinned(name.split('@')[0] ?? '', reference.digest, found)
       if (pinned === undefined) throw dataLoss('wrong-digest', `the registry of ${name} answers with another digest`)
+      if (proofs.size >= MAX_PROOFS) proofs.clear()
+      if (deployer !== undefined) proofs.add(`${deployer.id} ${pinned}`)
       return pinned
     },
+
+    async mayReuse(deployer, pinned, login, signal) {
+      if (deployer === undefined || pinned.startsWith(loadedPrefix(deployer))) return true
+      const reference = parseReference(pinned)
+      if (isSharedImage(deployer, familiarName(reference))) return true
+      judgeRegistry(deployer, FIELD, reference.domain)
+      if (proofs.has(`${deployer.id} ${pinned}`)) return true
+      try {
+        return (await names.findInRegistry(deployer, pinned, login, signal)) === pinned
+      } catch (error) {
+        if (hasCode(error, 'no-base-image')) return false
+        throw error
+      }
+    },
   }
+  return names
 }

@@ -5,7 +5,7 @@
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { judgeRegistry, refusal, toVisibleEvent } from '../../shared/access/index.ts'
+import { judgeRegistry, refusal, toVisibleEvent, findDeployer, inStack, mayDeploy, stackAccountId } from '../../shared/access/index.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { SystemInfo } from '../../shared/api-types/system.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
@@ -15,7 +15,7 @@ import { configRoutes } from '../../api/routes/configs.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { secretRoutes } from '../../api/routes/secrets.ts'
-import { releaseRoutes, type ReleaseRouteDeps } from '../../api/routes/releases.ts'
+import { releaseRoutes, type ReleaseRouteDeps, readReply } from '../../api/routes/releases.ts'
 import { serviceRoutes, type ServiceRouteDeps } from '../../api/routes/services.ts'
 import { stackGitRoutes } from '../../api/routes/stack-git.ts'
 import { containmentRoutes } from '../../api/routes/containment.ts'
@@ -25,6 +25,7 @@ import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import { createRunDeps, systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
+import { ACCESS_QUERIES_LEVEL } from '../../shared/base/feature-level.ts'
 import { runRoutes } from '../../api/routes/runs.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
@@ -115,9 +116,39 @@ export function createUserDeps(
     pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
     featureLevel: async (signal) =>
       (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
+    findVariableAuthors: (stack, signal) =>
+      findVariableAuthors(parts, createControlClient(connection), { stack: requireOwnStack(user, stack), callerId: user.id, signal }),
     localNetworkName: () => undefined,
     generateName: () => '',
   }
+}
+
+function requireOwnStack(user: StoredUser, stack: string): string {
+  if (!mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
+  return stack
+}
+
+/**
+ * See `ReleaseRouteDeps`. An author who has left has the permissions of the stack's account.
+ * @param control has the permissions of an admin
+ */
+export async function findVariableAuthors(
+  parts: RouteParts,
+  control: ControlClient,
+  { stack, callerId, signal }: { readonly stack: string; readonly callerId: string; readonly signal: AbortSignal },
+): ReturnType<ReleaseRouteDeps['findVariableAuthors']> {
+  const pinners = new Map<string, ServiceRouteDeps['pinImages']>()
+  // The leader may be too old for the next call.
+  if ((await control.getCluster({ reference: '' }, signal)).featureLevel < ACCESS_QUERIES_LEVEL) return pinners
+  const authors = await readReply<readonly string[]>(control.listVariableAuthors({ reference: stack }, signal))
+  const { users } = await control.getAccess({ knownRevision: -1 }, signal)
+  const accounts = { get: (_kind: 'user', id: string) => users.find((each) => each.id === id) }
+  for (const author of authors.filter((each) => each !== callerId)) {
+    const candidates = [author, stackAccountId(stack)].flatMap((id) => findDeployer(accounts, id) ?? [])
+    const user = candidates.find((each) => mayDeploy(each, stack))
+    if (user !== undefined) pinners.set(author, createUserDeps(parts, inStack(accounts, user, stack)).pinImages)
+  }
+  return pinners
 }
 
 function scopedSystem(all: SystemDeps, user: StoredUser): SystemDeps {

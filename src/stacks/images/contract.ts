@@ -14,6 +14,11 @@ export interface ImageNames {
   findOnManagers(deployer: StoredUser | undefined, name: string, signal: AbortSignal): Promise<string | undefined>
   /** Returns `name@digest` as the registry says now. @throws permission-denied `not-granted`; the errors of a pull */
   findInRegistry(deployer: StoredUser | undefined, name: string, login: string, signal: AbortSignal): Promise<string>
+  /**
+   * Returns whether the user may still use `name@digest`, which an earlier build has found.
+   * @throws permission-denied `not-granted`
+   */
+  mayReuse(deployer: StoredUser | undefined, pinned: string, login: string, signal: AbortSignal): Promise<boolean>
 }
 
 /** The node's policy for disk space. */

@@ -122,7 +122,9 @@ async function findBase({ names }: ImageParts, build: RemoteBuild, name: string,
   const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
   if (spec.pull) return await names.findInRegistry(deployer, name, login, signal)
   const loaded = await names.findOnManagers(deployer, name, signal)
-  return loaded ?? known ?? (await names.findInRegistry(deployer, name, login, signal))
+  if (loaded !== undefined) return loaded
+  if (known !== undefined && (await names.mayReuse(deployer, known, login, signal))) return known
+  return await names.findInRegistry(deployer, name, login, signal)
 }
 
 function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {

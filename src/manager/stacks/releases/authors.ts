@@ -165,21 +165,26 @@ function checkTemplates(draft: Draft, { name, spec, before }: Written): readonly
   if (others.length === 0) return []
   // A step of `pre_start` has left the draft.
   const [service = Service.create()] = view.byName('service', name)
-  const unproven = draft.kind === 'variables' ? listUnprovenParts(draft, spec) : []
   return others.flatMap((author) => {
+    const unproven = draft.kind === 'variables' ? listUnprovenParts(draft, author, { before, spec }) : []
     const isAllowed = mayAuthorWrite(view, author, service, { before, spec })
     const parts = isAllowed ? unproven : ['its variables, or what is made of them']
     return parts.map((part) => ({ author, part }))
   })
 }
 
-/** Images are looked up, and networks created, with the user's rights. Only another tag of a known image needs no consent. */
-function listUnprovenParts({ writer: { view, stack }, created }: Draft, spec: ServiceSpec): readonly string[] {
-  const listRepositories = (each: ServiceSpec | undefined): readonly string[] =>
-    imagesIn(each?.task).map((image) => image.replace(/@.*/, '').replace(/:[\w.-]*$/, ''))
+/** Images are looked up, and networks created, with the user's permissions. Nodes find an image by its digest, whatever its name is. */
+function listUnprovenParts(
+  { writer: { view, stack }, created, imageProofs }: Draft,
+  author: string,
+  { before, spec }: Pick<Written, 'before' | 'spec'>,
+): readonly string[] {
+  const toIdentity = (image: string): string => image.replace(/.*@/, '')
   const entries = listReleases(view, stack).flatMap((release) => contentOf(view, release).services)
-  const known = new Set(entries.flatMap((entry) => listRepositories(entry.spec)))
-  const images = listRepositories(spec).filter((repository) => !known.has(repository))
+  const released = [before, ...entries.map((entry) => entry.spec)].flatMap((each) => imagesIn(each?.task))
+  const proven = imageProofs.filter((proof) => proof.author === author).map(({ image }) => image)
+  const allowed = new Set([...released, ...proven].map(toIdentity))
+  const images = imagesIn(spec.task).filter((image) => !allowed.has(toIdentity(image)))
   const networks = created.flatMap(({ id }) => view.get('network', id) ?? [])
   return [...images.map((image) => `the image ${image}`), ...networks.map((each) => `the network ${nameOf(each)}`)]
 }

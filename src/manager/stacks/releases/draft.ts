@@ -1,5 +1,6 @@
 /** What the parts of the planner collect while they change a draft of the store. */
 import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../proto/gen/objects.ts'
+import type { VariablesTarget } from '../../../../proto/gen/releases.ts'
 import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
@@ -23,6 +24,8 @@ export class Draft {
   variables: VariableRecord | undefined
   /** For each service to which the leader gives other values: the deployers who have chosen these, or their templates. */
   readonly variableAuthors = new Map<string, readonly string[]>()
+  /** The new images that these deployers may use too. */
+  imageProofs: VariablesTarget['proofs'] = []
   /** The services that stay as they are, also if the user could not deploy them. */
   readonly untouched = new Set<string>()
   /** The points to which a rollback with data returns. */

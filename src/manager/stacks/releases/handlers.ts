@@ -1,5 +1,6 @@
 /** The calls that plan, start, show and cancel releases. */
 import { isDeepStrictEqual } from 'node:util'
+import type { GetRequest } from '../../../../proto/gen/control.ts'
 import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../../proto/gen/objects.ts'
 import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
@@ -29,7 +30,7 @@ import { addRelease, contentOf, isCarriedOut, isInProgress, listReleases, listSe
 import { MAX_CONTENT_BYTES, sizeOf } from './records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './specs.ts'
-import { describePendingSettings } from './variables/settings.ts'
+import { describePendingSettings, listSettingsAuthors } from './variables/settings.ts'
 import { actorOf } from './writes.ts'
 
 export interface ReleaseHandlerParts {
@@ -96,6 +97,10 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
         requireDeployer(view, selector, call)
         return reply({ Settings: describePendingSettings(view, selector.stack) })
       })
+    },
+
+    async listVariableAuthors({ reference }: GetRequest): Promise<ReleaseReply> {
+      return store.view((view) => reply(listSettingsAuthors(view, reference)))
     },
 
     async cancelRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {

@@ -58,6 +58,7 @@ export function planApplication(draft: Draft, target: VariablesTarget): WantedSt
   const written = all.filter(({ name }) => !draft.untouched.has(name))
   const authors = change.listAuthors()
   for (const { name } of written) draft.variableAuthors.set(name, authors)
+  draft.imageProofs = target.proofs
   draft.images.push(...subjects.flatMap(({ current }) => imagesIn(current.task)))
 
   draft.variables = {

@@ -1,8 +1,10 @@
 /** Finds the variables whose values differ from those in the settings of the running services, such as images and ports. */
 import { hash } from 'node:crypto'
+import { StackVariables } from '../../../../../proto/gen/objects.ts'
 import { parseKey, type PendingSettings, type RecordedSettings } from '../../../../shared/api-types/stack-variables.ts'
 import { Expander } from '../../../../shared/compose/variables/expand.ts'
 import type { ReadView } from '../../../store/index.ts'
+import { readVariableAuthors } from '../../../control/variables.ts'
 import { listServices } from '../records.ts'
 import { createExpansion } from './change.ts'
 import { findRunningContent, readRecord, readStored, type VariableRecord } from './record.ts'
@@ -66,4 +68,11 @@ export function describePendingSettings(view: ReadView, stack: string): PendingS
     After: Object.fromEntries(change.after),
     Digest: digestSettings(view, stack),
   }
+}
+
+/** Returns the deployers who may have chosen what new values make of the settings. */
+export function listSettingsAuthors(view: ReadView, stack: string): readonly string[] {
+  const ofRecord = readRecord(findRunningContent(view, stack))?.authors ?? []
+  const ofValues = readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create()).values()
+  return [...new Set([...ofRecord, ...ofValues])]
 }

@@ -72,7 +72,8 @@ async function toApply({ scene }: Team, ...confirmed: readonly string[]): Promis
   }))
   const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
   const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
-  return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, settingsDigest: Settings.Digest } } }
+  const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
+  return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } } }
 }
 
 const apply = async (team: Team, ...confirmed: readonly string[]) =>
@@ -365,7 +366,7 @@ test('a job runs with its new values before its service, but not by itself after
 })
 
 test("a deployer's settings get neither more rights by themselves, nor those of the admin who applies them", async () => {
-  const traps = [{ image: '${TRAP:+private/}app:1' }, { cap_add: ['${TRAP:-CHOWN}'] }, { ports: ['${TRAP:+22:}80'] }]
+  const traps = [{ image: `app:1\${TRAP:+@sha256:${'b'.repeat(64)}}` }, { image: 'app:1${TRAP:+-private}' }, { image: '${TRAP:+private/}app:1' }, { cap_add: ['${TRAP:-CHOWN}'] }, { ports: ['${TRAP:+22:}80'] }]
   for (const web of traps) {
     const team = await Team.start()
     const { Variables } = convert(team, { services: { web } }).request
