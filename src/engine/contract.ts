@@ -135,6 +135,8 @@ export interface TaskExtras {
   readonly sharesDatabase?: boolean | undefined
   /** Set if the tasks of its stack share a limit of process ids. A preview also gets less CPU. */
   readonly confinement?: 'stack' | 'preview' | undefined
+  /** The container gets no anonymous volumes, such as those of its image, beyond this number of volumes in all. */
+  readonly maxVolumes?: number | undefined
 }
 
 /** A secret or config, which is mounted as a file in memory. It is never written to a disk. */

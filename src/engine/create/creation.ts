@@ -24,7 +24,7 @@ import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/de
 import type { ContainerDirectory } from '../directory.ts'
 import { prepareImages, withImageIds } from '../files/image-mounts.ts'
 import { checkLinks } from '../network/links.ts'
-import { asReadOnly, mountRequests } from './mount-requests.ts'
+import { asReadOnly, mountRequests, type MountRequest } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
@@ -226,7 +226,9 @@ async function build(
   try {
     const dataRoot = options.temporary === true ? undefined : services.dataRoot
     const config = options.temporary === true ? { ...complete.config, Volumes: null } : complete.config
-    mounts = await adoptVolumes(services, id, mountRequests(config, complete.hostConfig, inherited, dataRoot))
+    const requests = mountRequests(config, complete.hostConfig, inherited, dataRoot)
+    checkVolumeCount(requests, options.task?.maxVolumes)
+    mounts = await adoptVolumes(services, id, requests)
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
@@ -283,6 +285,16 @@ async function build(
     if (error instanceof EssaimError) throw error
     throw invalidArgument('create-failed', messageOf(error), { cause: error })
   }
+}
+
+/** The managers have counted the named volumes, but cannot see those that the image declares. */
+function checkVolumeCount(requests: readonly MountRequest[], limit = Infinity): void {
+  const volumes = requests.filter(({ kind }) => kind === 'volume')
+  if (volumes.length <= limit || volumes.every(({ name }) => name !== undefined)) return
+  throw invalidArgument(
+    'too-many-volumes',
+    `the container would have ${volumes.length} volumes, including each VOLUME of its image; a deployer's task may have ${limit}`,
+  )
 }
 
 function initialProgress(): ContainerRecord['progress'] {

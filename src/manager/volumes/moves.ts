@@ -184,10 +184,10 @@ export function isSettled({ secretHash, operation, removing, former }: Volume): 
 const isReconnecting = ({ status }: Node): boolean =>
   status?.state !== NodeState.READY && status?.state !== NodeState.DOWN
 
+/** Viewers read this text, so it does not quote the failure. */
 function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): string | undefined {
-  return volumes
-    .flatMap(({ failures }) => failures)
-    .find(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS)?.reason
+  const failed = volumes.find(({ failures }) => failures.some(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS))
+  return failed && `the last attempt has failed, see "essaim history ${failed.name}"`
 }
 
 /** Returns by how many bytes the estimates of the group's tasks exceed the node's headroom; 0 if they fit or are unknown. */

@@ -126,7 +126,7 @@ export async function readHistory(historyStore: Pick<HistoryStore, 'query'>, que
 
 /** The reason of these failures may name the target of backups or the DNS provider, which only admins may know. */
 const withoutSettings = (entry: HistoryEntry): HistoryEntry =>
-  entry.Kind === 'backup' || entry.Kind === 'certificate' ? { ...entry, Text: entry.Text.replace(/: .*/, '') } : entry
+  entry.Kind === 'backup' || entry.Kind === 'certificate' ? { ...entry, Text: entry.Text.replace(/: .*/s, '') } : entry
 
 function toSelections({ service, stack, node, volume }: HistoryQuery['about']): readonly Partial<RecordQuery>[] {
   const subjects = [...(service ? [`service/${service}`] : []), ...(volume ? [`volume/${volume}`] : [])]

@@ -5,6 +5,7 @@
  * --details` shows, and in where the lines are forwarded.
  */
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { LOG_ROTATION } from '../../shared/base/cluster-defaults.ts'
 import { fillTag } from './attributes.ts'
 import { parseBytes, parseFiles, parseFlag, parsePattern, refuse, type Options } from './options.ts'
 import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd.ts'
@@ -48,7 +49,7 @@ const ATTRIBUTE_OPTIONS = ['labels', 'labels-regex', 'env', 'env-regex']
 /** Options that every driver accepts. The cache options only have an effect on drivers that forward lines. */
 const COMMON_OPTIONS = ['mode', 'max-buffer-size', 'cache-disabled', ...ROTATION.map((option) => `cache-${option}`)]
 /** The defaults of dockerd's `local` driver. */
-const KEPT_BY_DEFAULT = { 'max-size': '20m', 'max-file': '5', compress: 'true' }
+const KEPT_BY_DEFAULT = { ...LOG_ROTATION, compress: 'true' }
 
 const DRIVERS: Readonly<Record<string, Driver>> = {
   'json-file': {

@@ -6,7 +6,7 @@ import { ownerOf } from '../base/stack-labels.ts'
 import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../base/migration-labels.ts'
 import { CONFINED_LABEL } from '../http-routes/index.ts'
 import { judgeCount, judgeFileSize, judgeLabelSize, judgePayloadSize, judgeResources, judgeSize } from './limits.ts'
-import { judgeVolumeCount, volumesOf } from './limits.ts'
+import { judgeLogSize, judgeVolumeCount, volumesOf } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
 import { withinStack } from './stack-grants.ts'
@@ -125,6 +125,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (before !== undefined && isScaling(before.spec, spec)) return
   judgeFields(deployer, spec)
   judgeFileSize(deployer, after)
+  judgeLogSize(deployer, before?.spec, spec)
   const labels = Object.entries(spec.annotations?.labels ?? {}).filter(([key]) => !RETENTION_LABELS.includes(key))
   judgeLabels(deployer, stack, 'Labels', Object.fromEntries(labels), SERVICE_LABELS)
   judgeAdditions(deployer, before, after)

@@ -1,8 +1,10 @@
 /** Keeps a deployer from using up the cluster. */
 import { MountType, Service, TaskState, UpdateState } from '../../../proto/gen/objects.ts'
 import type { Config, Secret, ServiceSpec, Task } from '../../../proto/gen/objects.ts'
-import { MAX_RUNS_AT_ONCE } from '../base/cluster-defaults.ts'
+import { MAX_RUNS_AT_ONCE, LOG_ROTATION } from '../base/cluster-defaults.ts'
 import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
+import { MAX_MOUNTED_VOLUMES } from '../base/volume-limits.ts'
+import { sizeBytes } from '../base/units.ts'
 import { stackAccountId } from './stack-grants.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
@@ -23,8 +25,8 @@ const PAGE_BYTES = 4_096
 const MAX_SPEC_CHARACTERS = 128 * 1024
 /** The completed tasks of a job stay in the store. */
 const MAX_COMPLETIONS_PER_TASK = 10
-/** The transaction that assigns a task claims its volumes and gives up the earlier ones, within 200 changes. */
-const MAX_MOUNTED_VOLUMES = 80
+/** For `max-size` times `max-file` of one task. */
+const MAX_LOG_BYTES = 2 ** 30
 /** For each task of the user's limit. Volumes are objects of the store, and outlive their services. */
 const VOLUMES_PER_TASK = 10
 const MIN_VOLUMES = 1_000
@@ -67,6 +69,23 @@ export function judgeFileSize(deployer: Deployer, service: Service): void {
   if (files.length <= MAX_FILES && countFileBytes(files) <= MAX_FILE_BYTES) return
   const action = `give a task more than ${MAX_FILES} secrets and configs, or more than 32 MiB of them`
   throw refusal(deployer.user, 'TaskTemplate.ContainerSpec', action, { advice: 'put the files into the image' })
+}
+
+/** A setting that an admin has chosen may stay. @throws permission-denied `not-granted` */
+export function judgeLogSize({ user }: Deployer, before: ServiceSpec | undefined, after: ServiceSpec): void {
+  const isKept = before !== undefined && computeLogBytes(after) <= computeLogBytes(before)
+  if (isKept || computeLogBytes(after) <= MAX_LOG_BYTES) return
+  throw refusal(user, 'TaskTemplate.LogDriver.Options', 'keep more than 1 GiB of logs for a task', {
+    advice: 'lower max-size or max-file',
+  })
+}
+
+function computeLogBytes({ task }: ServiceSpec): number {
+  const { name = '', options = {} } = task?.logDriver ?? {}
+  if (name === 'none') return 0
+  const defaultFiles = name === 'json-file' && 'max-size' in options ? '1' : LOG_ROTATION['max-file']
+  const fileBytes = sizeBytes(options['max-size'] ?? LOG_ROTATION['max-size']) ?? Infinity
+  return fileBytes * Number(options['max-file'] ?? defaultFiles)
 }
 
 /** Returns how many tasks the service can have at once, also after its labels have scaled it. */

@@ -37,7 +37,10 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
 
   volume(user, volume: Volume): Volume | undefined {
     if (!maySee(user, ownerOf(volume.labels))) return undefined
-    return mayDeploy(user, ownerOf(volume.labels)) ? volume : { ...volume, labels: harmlessLabels(volume.labels) }
+    if (mayDeploy(user, ownerOf(volume.labels))) return volume
+    // A reason may quote a database's upgrade or a restore command, and so the data.
+    const failures = volume.failures.map((failure) => ({ ...failure, reason: "the stack's deployers can read why" }))
+    return { ...volume, failures, labels: harmlessLabels(volume.labels) }
   },
 
   service(user, service: Service): Service | undefined {

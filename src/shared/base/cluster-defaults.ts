@@ -21,3 +21,6 @@ export function raftPortFor(controlPort: number): number {
   if (port > 65_535) return port - 40_000
   return port < 1_024 ? port + 40_000 : port
 }
+
+/** The defaults of dockerd's log driver `local`. */
+export const LOG_ROTATION = { 'max-size': '20m', 'max-file': '5' } as const

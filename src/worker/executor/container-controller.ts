@@ -27,6 +27,7 @@ import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
+import { MAX_MOUNTED_VOLUMES } from '../../shared/base/volume-limits.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { toExitError, type Exit } from '../tasks/transitions.ts'
 import {
@@ -35,6 +36,7 @@ import {
   containerSpec,
   hostPorts,
   imagesOf,
+  isOfDeployer,
   portKey,
   toConfinement,
   userNamespaceOf,
@@ -250,6 +252,7 @@ class ContainerController {
         addresses: clusterAddresses(task),
         sharesDatabase: task.sharesDatabase ?? true,
         confinement: toConfinement(task),
+        maxVolumes: isOfDeployer(task) ? MAX_MOUNTED_VOLUMES : undefined,
       },
       memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
     }

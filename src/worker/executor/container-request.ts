@@ -54,6 +54,8 @@ export function toConfinement(task: Task): 'stack' | 'preview' | undefined {
   return containerSpec(task).oomScoreAdj === EXPENDABLE_SCORE ? 'preview' : 'stack'
 }
 
+export const isOfDeployer = (task: Task): boolean => CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})
+
 function genericResourceEnvironment(resources: readonly GenericResource[]): readonly string[] {
   return [...Map.groupBy(resources, (resource) => resource.kind)].map(([kind, group]) => {
     const values = group.map((resource) => resource.named ?? String(resource.discrete ?? 0))
@@ -74,7 +76,6 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
   const ports = hostPorts(task)
   // A server on earlier data must reach neither the live services nor its WAL archive.
   const isOffline = task.oneOff?.earlier !== undefined
-  const isOfDeployer = CONFINED_LABEL in (task.serviceAnnotations?.labels ?? {})
   return {
     ...settings,
     ...(task.oneOff && { StdinOnce: true }),
@@ -85,7 +86,7 @@ export function containerRequest(task: Task, node: TaskNode, networks: TaskNetwo
       ...settings.HostConfig,
       ...deviceRequests(task),
       // A deployer may only offer its task to the OOM killer. Beside other scores, a small number would protect it.
-      ...(isOfDeployer && settings.HostConfig?.OomScoreAdj ? { OomScoreAdj: 1_000 } : {}),
+      ...(isOfDeployer(task) && settings.HostConfig?.OomScoreAdj ? { OomScoreAdj: 1_000 } : {}),
       ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
       NetworkMode: isOffline ? 'none' : networkMode(task, networks),
       PortBindings: portBindings(ports),

@@ -12,6 +12,9 @@ import type { ReadView } from '../../store/index.ts'
 import { isPreview } from './branches.ts'
 import { formatFingerprint } from './deploy-key.ts'
 
+/** The real errors quote git and the repository's server. */
+const HIDDEN_ERROR = "the stack's deployers can read why"
+
 /** @param deploys false for a user who may only view the stack */
 export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): StackGit {
   const { previews, publicKey, hostKey, error, statusError } = source
@@ -26,8 +29,8 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
     ...(publicKey && { DeployKey: publicKey }),
     ...(hostKey && { HostKey: formatFingerprint(hostKey) }),
     ...(deploys && { WebhookPath: `${WEBHOOK_PATH}${source.webhookId}/${source.webhookToken}` }),
-    ...(error && { Error: error }),
-    ...(statusError && { StatusError: statusError }),
+    ...(error && { Error: deploys ? error : HIDDEN_ERROR }),
+    ...(statusError && { StatusError: deploys ? statusError : HIDDEN_ERROR }),
     ...(isAutomationPaused(view) && { Paused: true }),
     Drift: findDrift(view, source),
     ...(previews && {
