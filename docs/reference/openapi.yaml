@@ -4356,6 +4356,11 @@ components:
             required:
               - Fingerprint
               - Expires
+        Handover:
+          description: "Only in the response to a change: lines that say what the user gets with the stacks that are new to it."
+          type: array
+          items:
+            type: string
         StackGrants:
           description: The accounts of the stacks that the user deploys. Earlier versions do not send them.
           type: array
@@ -6272,6 +6277,11 @@ components:
             required:
               - Fingerprint
               - Expires
+        Handover:
+          description: "Only in the response to a change: lines that say what the user gets with the stacks that are new to it."
+          type: array
+          items:
+            type: string
       required:
         - ID
         - Version

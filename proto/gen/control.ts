@@ -6529,6 +6529,16 @@ export const ControlService = {
     responseSerialize: (value: ImageTicket) => Buffer.from(ImageTicket.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ImageTicket.decode(value),
   },
+  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
+  listVariableAuthors: {
+    path: "/essaim.v1.Control/ListVariableAuthors",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   getStackVariables: {
     path: "/essaim.v1.Control/GetStackVariables",
     requestStream: false,
@@ -7117,6 +7127,16 @@ export const ControlService = {
     responseSerialize: (value: StoredUser) => Buffer.from(StoredUser.encode(value).finish()),
     responseDeserialize: (value: Buffer) => StoredUser.decode(value),
   },
+  /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
+  listStackContents: {
+    path: "/essaim.v1.Control/ListStackContents",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   removeUser: {
     path: "/essaim.v1.Control/RemoveUser",
     requestStream: false,
@@ -7278,6 +7298,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   listKeptImages: handleUnaryCall<Empty, KeptImages>;
   recordLostImages: handleUnaryCall<LostImages, Empty>;
   issueImageTicket: handleUnaryCall<ImageTicketRequest, ImageTicket>;
+  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
+  listVariableAuthors: handleUnaryCall<GetRequest, ReleaseReply>;
   getStackVariables: handleUnaryCall<StackVariablesRequest, StackVariables>;
   updateStackVariables: handleUnaryCall<StackVariablesRequest, Empty>;
   getStackContainment: handleUnaryCall<ContainmentRequest, ReleaseReply>;
@@ -7354,6 +7376,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getAccess: handleUnaryCall<AccessRequest, AccessState>;
   updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
+  /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
+  listStackContents: handleUnaryCall<GetRequest, ReleaseReply>;
   removeUser: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
   removeCredential: handleUnaryCall<RemoveAccessRequest, RemovedAccess>;
   useKey: handleUnaryCall<UserCaller, Empty>;
@@ -7845,6 +7869,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ImageTicket) => void,
+  ): ClientUnaryCall;
+  /** Returns the ids of the deployers who have written the stack's variables or their templates, as a list in JSON. */
+  listVariableAuthors(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listVariableAuthors(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listVariableAuthors(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   getStackVariables(
     request: StackVariablesRequest,
@@ -8750,6 +8790,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
+  listStackContents(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listStackContents(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listStackContents(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   removeUser(
     request: RemoveAccessRequest,

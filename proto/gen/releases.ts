@@ -102,6 +102,13 @@ export interface VariablesTarget {
     | undefined;
   /** See `SettingsDigest` of the Engine API's request. */
   readonly settingsDigest: string;
+  /** Images in `changed` that essaimd has also found with the permissions of an author of the templates or variables. */
+  readonly proofs: readonly VariablesTarget_ImageProof[];
+}
+
+export interface VariablesTarget_ImageProof {
+  readonly author: string;
+  readonly image: string;
 }
 
 export interface RollbackTarget {
@@ -799,7 +806,7 @@ export const WantedStack = {
 };
 
 function createBaseVariablesTarget(): VariablesTarget {
-  return { changed: undefined, settingsDigest: "" };
+  return { changed: undefined, settingsDigest: "", proofs: [] };
 }
 
 export const VariablesTarget = {
@@ -809,6 +816,9 @@ export const VariablesTarget = {
     }
     if (message.settingsDigest !== "") {
       writer.uint32(18).string(message.settingsDigest);
+    }
+    for (const v of message.proofs) {
+      VariablesTarget_ImageProof.encode(v!, writer.uint32(26).fork()).ldelim();
     }
     return writer;
   },
@@ -834,6 +844,13 @@ export const VariablesTarget = {
 
           message.settingsDigest = reader.string();
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.proofs.push(VariablesTarget_ImageProof.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -852,6 +869,63 @@ export const VariablesTarget = {
       ? WantedStack.fromPartial(object.changed)
       : undefined;
     message.settingsDigest = object.settingsDigest ?? "";
+    message.proofs = object.proofs?.map((e) => VariablesTarget_ImageProof.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseVariablesTarget_ImageProof(): VariablesTarget_ImageProof {
+  return { author: "", image: "" };
+}
+
+export const VariablesTarget_ImageProof = {
+  encode(message: VariablesTarget_ImageProof, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.author !== "") {
+      writer.uint32(10).string(message.author);
+    }
+    if (message.image !== "") {
+      writer.uint32(18).string(message.image);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VariablesTarget_ImageProof {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVariablesTarget_ImageProof() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.author = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VariablesTarget_ImageProof>): VariablesTarget_ImageProof {
+    return VariablesTarget_ImageProof.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VariablesTarget_ImageProof>): VariablesTarget_ImageProof {
+    const message = createBaseVariablesTarget_ImageProof() as any;
+    message.author = object.author ?? "";
+    message.image = object.image ?? "";
     return message;
   },
 };

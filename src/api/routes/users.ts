@@ -27,6 +27,8 @@ export interface UserRouteDeps {
   settle(): Promise<string>
   /** Returns the accounts of a user's stacks, from this manager's copy. */
   listAccounts(user: StoredUser): readonly StoredUser[]
+  /** Returns lines that say what a user gets with its new stacks. @param before undefined for a new user */
+  describeHandover(before: StoredUser | undefined, after: StoredUser, signal: AbortSignal): Promise<readonly string[]>
   /** Returns this node's advertised address. */
   address(): string
   now(): number
@@ -103,7 +105,7 @@ async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): 
 
 async function put(
   ctx: RouteCall<'POST /users/create'>,
-  { control, settle }: UserRouteDeps,
+  deps: UserRouteDeps,
   { reference, version }: { readonly reference: string; readonly version: number },
 ): Promise<UserJson> {
   const { Name, Role, Grants = {}, Limits = {} } = ctx.body
@@ -120,9 +122,12 @@ async function put(
     imageBytes: Limits.ImageBytes ?? 0,
     workersOnly: Limits.WorkersOnly || undefined,
   })
-  const user = await control.putUser({ reference, version, spec }, ctx.signal)
-  await settle()
-  return userToJson(user)
+  const { users } = await readAccess(ctx, deps)
+  const user = await deps.control.putUser({ reference, version, spec }, ctx.signal)
+  await deps.settle()
+  const before = users.find(({ id }) => id === user.id)
+  const Handover = isStackAccount(user) ? [] : await deps.describeHandover(before, user, ctx.signal)
+  return { ...userToJson(user), ...(Handover.length > 0 && { Handover }) }
 }
 
 export const callerOf = ({ user, proof = '' }: Caller): UserCaller | undefined => user && { userId: user.id, proof }

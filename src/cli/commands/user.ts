@@ -100,6 +100,10 @@ function planContext(cli: Cli, name: string, options: OptionValues): () => Promi
   }
 }
 
+function printHandover(cli: Cli, { Handover = [] }: UserJson): void {
+  for (const line of Handover) cli.stderr.write(`${line}\n`)
+}
+
 const add: CommandSpec = {
   name: 'add',
   aliases: ['create'],
@@ -120,7 +124,8 @@ const add: CommandSpec = {
       throw invalidArgument('bad-option', 'conflicting options: use either --link or --output')
     const request = { User: Name, ...parseLife(cli, options) }
     const writeContext = options['link'] === true ? () => printLink(cli, request) : planContext(cli, Name, options)
-    await cli.client().call('POST /users/create', { body: { Name, Role, Grants, Limits: parseLimits(options) } })
+    const body = { Name, Role, Grants, Limits: parseLimits(options) }
+    printHandover(cli, await cli.client().call('POST /users/create', { body }))
     await writeContext().catch(async (error: unknown) => {
       // Nobody has this user's key.
       await cli.client().call('DELETE /users/{id}', { params: { id: Name } })
@@ -144,9 +149,10 @@ const update: CommandSpec = {
   ],
   async run(cli, [name = ''], options) {
     const warning = (options['role'] ?? 'admin') === 'admin' ? '' : await warnOfMadeKeys(cli, name)
-    const { Spec } = await updateGrants(cli, name, options, { add: '-add', remove: '-rm' })
+    const updated = await updateGrants(cli, name, options, { add: '-add', remove: '-rm' })
+    printHandover(cli, updated)
     cli.stderr.write(warning)
-    cli.stdout.write(`${Spec.Name}\n`)
+    cli.stdout.write(`${updated.Spec.Name}\n`)
     return 0
   },
 }

@@ -6,7 +6,7 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { dashboardRoutes } from '../../api/routes/dashboard.ts'
 import { keyRoutes } from '../../api/routes/keys.ts'
-import { userRoutes } from '../../api/routes/users.ts'
+import { userRoutes, type UserRouteDeps } from '../../api/routes/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -56,7 +56,9 @@ export function createUsers(
   const address = (): string => parts.swarm.identity()?.advertiseAddress ?? ''
   const passkeys = async () => new (await import('./passkeys.ts')).Passkeys({ clock, control, directory })
   const listAccounts = (user: StoredUser) => directory.listAccounts(user)
-  const routeDeps = { listAccounts, control, historyStore, settle, address, now: () => clock.wallMs() }
+  const describeHandover: UserRouteDeps['describeHandover'] = async (...change) =>
+    (await import('./handover.ts')).describeHandover(needs, ...change)
+  const routeDeps = { listAccounts, describeHandover, control, historyStore, settle, address, now: () => clock.wallMs() }
   return {
     routes: [...keyRoutes({ ...routeDeps, passkeys }), ...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     audit,

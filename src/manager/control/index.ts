@@ -43,7 +43,7 @@ export { createStatusHandlers } from './status.ts'
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'
 type ReleaseHandlers =
-  `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables'
+  `${'plan' | 'create' | 'get' | 'cancel'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables' | 'listVariableAuthors'
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
 

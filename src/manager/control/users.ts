@@ -1,9 +1,10 @@
 /** Handlers for users and the settings of the API. Only admins call them. */
 import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
-import type { AccessRequest, AccessState, RemovedAccess } from '../../../proto/gen/control.ts'
+import type { AccessRequest, AccessState, GetRequest, RemovedAccess } from '../../../proto/gen/control.ts'
 import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../proto/gen/objects.ts'
+import type { ReleaseReply } from '../../../proto/gen/releases.ts'
 import {
   describeCredential,
   findDeployer,
@@ -24,6 +25,7 @@ import type { ControlParts } from './parts.ts'
 import { badField, missing, nameTaken } from './refusals.ts'
 import { nextRevision, putStackAccount } from './stack-grants.ts'
 import { moveOffManagers } from './workers-only.ts'
+import { listStackContents } from './stack-contents.ts'
 
 /** Docker's port for the API with TLS. */
 const DEFAULT_PORT = 2376
@@ -67,6 +69,9 @@ export function userHandlers(parts: ControlParts) {
       await moveOffManagers(parts, stored)
       return stored
     },
+
+    listStackContents: async ({ reference }: GetRequest): Promise<ReleaseReply> =>
+      store.view((view) => ({ json: JSON.stringify(listStackContents(view, reference)) })),
 
     removeUser: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
       store.update((view) => {

@@ -76,6 +76,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetRelease: forUsers(reading(CONTROL)),
     GetReleaseContent: forUsers(reading(CONTROL)),
     GetPendingVariables: forUsers(reading(CONTROL)),
+    ListVariableAuthors: reading(CONTROL),
     CancelRelease: forUsers(CONTROL),
   },
   builds: {
@@ -179,6 +180,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetAccess: reading(CONTROL),
     UpdateApi: CONTROL,
     PutUser: CONTROL,
+    ListStackContents: reading(CONTROL),
     RemoveUser: CONTROL,
     RemoveCredential: CONTROL,
     UseKey: CONTROL,

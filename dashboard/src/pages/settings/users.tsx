@@ -5,7 +5,7 @@ import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { useMay, useUser } from '../../data/user.ts'
 import { DashboardSessions } from '../../login/sessions.tsx'
-import { ActionButton, ActionDialog, Empty, Facts, Field, Loaded } from '../../ui/index.ts'
+import { ActionButton, ActionDialog, Empty, Facts, Field, Loaded, Notice } from '../../ui/index.ts'
 import { compareNames, Section, Table, type Column } from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from './form.ts'
 import { Keys, useMadeWith } from './keys.tsx'
@@ -75,6 +75,7 @@ function AllUsers() {
   const users = useLive('GET /users')
   const [action] = useParam('action')
   const [name] = useParam('target')
+  const [saved, setSaved] = useState<UserJson>()
   const chosen = users.data?.find(({ Spec }) => Spec.Name === name)
   const add = isOn && (
     <ActionButton action="add" role="admin" class="primary">
@@ -89,6 +90,7 @@ function AllUsers() {
   const empty = <Empty title="No users yet">Add one for each colleague and CI job.</Empty>
   return (
     <Section title="Users" summary="Who may see and change what." actions={add}>
+      {saved?.Handover && <Notice tone="warning">{saved.Handover.map((line) => <div>{line}</div>)}</Notice>}
       {isOn === false ? (
         off
       ) : (
@@ -104,8 +106,8 @@ function AllUsers() {
           )}
         </Loaded>
       )}
-      {action === 'add' && <EditUser user={undefined} />}
-      {action === 'change' && chosen && <EditUser user={chosen} />}
+      {action === 'add' && <EditUser user={undefined} onSaved={setSaved} />}
+      {action === 'change' && chosen && <EditUser user={chosen} onSaved={setSaved} />}
       {action === 'remove' && chosen && <RemoveUser user={chosen} />}
     </Section>
   )
@@ -117,7 +119,7 @@ const toChanges = (flag: string, before: readonly string[], after: readonly stri
 ]
 
 /** Adds a user, or changes its role and stacks. Its other grants and its limits stay. */
-function EditUser(props: { readonly user: UserJson | undefined }) {
+function EditUser(props: { readonly user: UserJson | undefined; readonly onSaved: (saved: UserJson) => void }) {
   // The form starts from this version. With a later one, saving would undo a colleague's change.
   const [user] = useState(props.user)
   const { Name = '', Role = 'viewer', Grants = {}, Limits = {} } = user?.Spec ?? {}
@@ -150,7 +152,7 @@ function EditUser(props: { readonly user: UserJson | undefined }) {
       title={user ? `Change ${Name}` : 'Add a user'}
       confirm={user ? 'Save' : 'Add'}
       command={['essaim', 'user', user ? 'update' : 'add', '--role', role, ...flags, name || 'NAME']}
-      run={save}
+      run={() => save().then(props.onSaved)}
     >
       {!user && (
         <Field label="Name">

@@ -32,6 +32,8 @@ export const UserJson = z.object({
   Version: z.object({ Index: INTEGER }),
   Spec: z.required(UserSpecJson),
   Certificates: z.array(z.object({ Fingerprint: TEXT, Expires: TIME })),
+  /** Only in the response to a change: lines that say what the user gets with the stacks that are new to it. */
+  Handover: z.optional(z.array(TEXT)),
 })
 export type UserJson = Infer<typeof UserJson>
 
