@@ -172,7 +172,7 @@ export function toRequest({
 export const toRollback = (number: number, olderDatabases = false): ReleaseRequest =>
   ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { number, olderDatabases } } })
 
-type CreateWorker = (around: WorkerContext, nodeId: string) => SimWorker
+export type CreateWorker = (around: WorkerContext, nodeId: string) => SimWorker
 
 export class ReleaseScene {
   readonly checkers = new ClusterCheckers()

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { PointKind, RestorePoint, type Volume } from '../../../../proto/gen/objects.ts'
+import { PointKind, RestorePoint, type Volume, BackupRepository } from '../../../../proto/gen/objects.ts'
 import { chooseItem, chooseTogether, type Catalog } from '../../../../src/data/history/choice.ts'
-import { decodePoint, encodePoint } from '../../../../src/data/history/entries.ts'
+import { decodePoint, encodePoint, toBackupItems } from '../../../../src/data/history/entries.ts'
 import { listPurged } from '../../../../src/data/history/index.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { volume } from '../../manager/volumes/world.ts'
@@ -17,6 +17,11 @@ const replica = volume('db@c', { db: [2] }, { id: 'second' })
 /** The id of a point is its time. */
 const item = (timeMs: number, kind: PointKind = PERIODIC, of: Volume = db, on = of.nodeId) =>
   decodePoint(encodePoint(RestorePoint.fromPartial({ id: String(timeMs), timeMs, kind, volume: of })), node(on))!
+
+const BACKUPS = toBackupItems(
+  BackupRepository.create({ volume: db, backups: [{ snapshotId: '1', timeMs: 1, origin: db.origin }] }),
+)
+const invented = volume('db@c', {}, { origin: { nodeIds: ['c'] } })
 
 type Case = Partial<Catalog> & { readonly reference?: string; readonly id?: string; readonly atMs?: number }
 
@@ -37,6 +42,9 @@ const CASES: readonly (readonly [string, Case, string])[] = [
     { items: [item(1, PERIODIC, db, 'b')], silent: [node('a')] },
     'history-incomplete',
   ],
+  ['prefers a removed volume to its backup', { volumes: [], items: [item(2, REMOVED), ...BACKUPS] }, '2'],
+  ['does not prefer an invented removed volume to the backup', { volumes: [], items: [item(2, REMOVED, invented), ...BACKUPS] }, 'point-ambiguous'],
+  ['does not prefer the point of an invented volume to the backup', { volumes: [invented], items: [item(2, PERIODIC, invented), ...BACKUPS] }, 'point-ambiguous'],
   ['ignores another silent node', { items: [item(1)], silent: [node('c')] }, '1'],
   ['takes the removed predecessor of a volume', { items: [item(1, REMOVED, earlier)] }, '1'],
   [

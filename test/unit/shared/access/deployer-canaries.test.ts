@@ -2,6 +2,8 @@
  * An admin and two deployers act in any order, and nobody answers a question with yes. All that mallory writes is a
  * canary: it has her name in it. No service may ever have both a canary and something that she could not reach herself.
  *
+ * volume-canaries.test.ts adds running tasks, volumes and a hostile worker.
+ *
  * SEED chooses other sequences, and more of them.
  */
 import assert from 'node:assert/strict'
@@ -16,12 +18,16 @@ import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { IMAGE_LABEL, ownerOf, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRollback } from '../../../sim/release-scene.ts'
+import { toApply, toDeployment as toComposeDeployment } from './projects.ts'
 import { ANNS_FOLDER, Team, toChangedRequest, wantedBy, type Member } from './team.ts'
 
 const SEED = process.env['SEED']
 const PLACEHOLDER = 'build.invalid/shop/web'
 /** What the path `./mallory` of a project becomes if the service already has this volume. */
 const PLANTED_VOLUME = Mount.create({ type: MountType.VOLUME, source: 'shop_dir-mallory', target: '/start' })
+
+/** Images that only admins may use, as endings of the name `app:1`. */
+const PRIVATE_IMAGES = [`@sha256:${'b'.repeat(64)}`, '-private']
 
 const member = fc.constantFrom<Member>('admin', 'mallory', 'admin', 'mallory', 'ann')
 const ownSecret = fc.constantFrom('shop_key', 'shop_key_v2', 'shop_eu_key')
@@ -48,6 +54,18 @@ const action = fc.oneof(
       label: fc.constantFrom('shop_key', 'bank_pw'),
     }),
   },
+  {
+    weight: 3,
+    arbitrary: fc.record({
+      kind: kind('deploy template'),
+      member: fc.constant<Member>('mallory'),
+      web: fc.constantFrom<object>(
+        ...PRIVATE_IMAGES.map((ending) => ({ image: `app:1\${KEY:+${ending}}` })),
+        { logging: { driver: 'json-file', options: { 'max-size': '${KEY:+-}1' } } },
+      ),
+    }),
+  },
+  { weight: 3, arbitrary: fc.record({ kind: kind('env apply'), member }) },
   {
     weight: 4,
     arbitrary: fc.record({
@@ -132,6 +150,12 @@ async function perform(team: Team, step: Action): Promise<unknown> {
     case 'replace secret':
       await removeSecret(team, user, step.name)
       return team.createSecret(user, step.name, { [STACK_LABEL]: 'shop', 'essaim.stack.file': step.label })
+    case 'deploy template':
+      if (scene.view.get('stackVariables', 'shop')?.values['KEY']) await team.setVariables('admin', {}, ['KEY'])
+      return release(team, user, toComposeDeployment(team, { services: { web: { ...step.web, command: ['mallory'] } } }))
+    case 'env apply':
+      await team.setVariables(user, { KEY: 'new' })
+      return release(team, user, await toApply(team))
     case 'set variable':
       return team.setVariables(user, { RUN: user })
     case 'service rollback': {
@@ -162,9 +186,11 @@ function inspect({ scene }: Team, spec: ServiceSpec | undefined, knowsAuthors: b
   const contents = [image, ...args, ...sources, ...files.map(({ data }) => `secret of ${data.toString()}`)]
   const folders = sources.filter((source) => source === '/etc' || (knowsAuthors && source === ANNS_FOLDER))
   const foreign = files.filter(({ annotations }) => ownerOf(annotations?.labels) !== 'shop')
+  const images = PRIVATE_IMAGES.filter((ending) => image.endsWith(ending))
+  const logs = spec?.task?.logDriver?.options['max-size'] === '-1' ? ['unlimited logs'] : []
   return {
     canaries: contents.filter((text) => text.includes('mallory')),
-    treasures: [...folders, ...foreign.map(({ annotations }) => annotations?.name)],
+    treasures: [...folders, ...images, ...logs, ...foreign.map(({ annotations }) => annotations?.name)],
   }
 }
 

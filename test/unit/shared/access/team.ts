@@ -4,7 +4,7 @@ import { ControlService } from '../../../../proto/gen/control.ts'
 import { ApiSettings, SecretSpec, StoredUser, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseRequest, WantedStack } from '../../../../proto/gen/releases.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
-import { ReleaseScene, toRequest, type StackSketch } from '../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, type CreateWorker, type StackSketch } from '../../../sim/release-scene.ts'
 
 export type Member = 'admin' | 'ann' | 'mallory'
 
@@ -21,8 +21,8 @@ export class Team {
   }
 
   /** The stack `bank` has the secret `bank_pw`. */
-  static async start(): Promise<Team> {
-    const team = new Team(await ReleaseScene.start())
+  static async start(createWorker?: CreateWorker): Promise<Team> {
+    const team = new Team(await ReleaseScene.start(1, createWorker))
     await team.scene.write((view) => {
       for (const [id, folders] of Object.entries({ ann: [ANNS_FOLDER], mallory: [] })) {
         const grants = { Stacks: { values: ['shop'] }, HostFolders: { values: folders } }

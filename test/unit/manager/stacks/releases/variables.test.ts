@@ -2,79 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ControlService } from '../../../../../proto/gen/control.ts'
-import { ReleaseRequest, type ReleaseReply } from '../../../../../proto/gen/releases.ts'
-import { wantedStackFromJson } from '../../../../../src/api/convert/releases.ts'
-import { serviceSpecToJson } from '../../../../../src/api/convert/services.ts'
+import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/specs.ts'
-import {
-  findRunningContent,
-  readRecord,
-  readStored,
-} from '../../../../../src/manager/stacks/releases/variables/record.ts'
-import { SentRelease } from '../../../../../src/shared/api-types/routes/releases.ts'
-import type { PendingSettings } from '../../../../../src/shared/api-types/stack-variables.ts'
-import { loadComposeFiles } from '../../../../../src/shared/compose/load.ts'
-import { toRelease } from '../../../../../src/shared/compose/release.ts'
-import { NOTHING_RUNS } from '../../../../../src/shared/compose/running.ts'
-import { toApplication } from '../../../../../src/shared/compose/variables/settings.ts'
-import { toRequest, toRollback } from '../../../../sim/release-scene.ts'
+import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/variables/record.ts'
+import { toRollback } from '../../../../sim/release-scene.ts'
 import { Team, wantedBy } from '../../../shared/access/team.ts'
-
-type Texts = Readonly<Record<string, string>>
-
-interface Project {
-  readonly services: Readonly<Record<string, object>>
-  readonly secrets?: object
-  /** Only `tracked.env` is in git. */
-  readonly files?: Texts
-  readonly shell?: Texts
-}
-
-const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: {} } })
-
-function convert(
-  { scene }: Team,
-  { services, secrets, files, shell = {} }: Project,
-  stackVariables = readStored(scene.view, 'shop'),
-) {
-  const idle = Object.entries(services).map(([name, keys]) => [name, { image: 'app:1', scale: 0, ...keys }] as const)
-  const all: Texts = { ...files, 'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets }) }
-  const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
-  const file = loadComposeFiles(['compose.yaml'], {
-    folder: { workingDir: '/', home: '/', read },
-    environment: shell,
-    stackVariables,
-  })
-  const running = { ...NOTHING_RUNS, variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage }
-  return toRelease(file, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })
-}
-
-function toDeployment(team: Team, project: Project, more: SentRelease = {}): ReleaseRequest {
-  const sent = SentRelease.parse({ ...convert(team, project).request, ...more })
-  const { networks } = wantedBy(toRequest({ services: { web: {} } }))
-  const value = { ...wantedStackFromJson('shop', sent, 50), networks }
-  return { ...APPLY, confirmed: ['local-variables'], target: { $case: 'wanted', value } }
-}
-
-/** Does what the client and essaimd do for `stack env apply`. */
-async function toApply({ scene }: Team, ...confirmed: readonly string[]): Promise<ReleaseRequest> {
-  const selector = { stack: 'shop', number: 0, user: '' }
-  const { json } = await scene.ask<ReleaseReply>(ControlService.getPendingVariables, selector)
-  const { Settings } = JSON.parse(json) as { Settings?: PendingSettings }
-  if (Settings === undefined) return { ...APPLY, confirmed }
-  const specs = [...scene.view.list('service')].map(({ spec }) => serviceSpecToJson(spec!))
-  const networks = [...scene.view.list('network')].map(({ id, spec }) => ({
-    Id: id,
-    Name: spec!.annotations!.name,
-    Driver: 'overlay',
-  }))
-  const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
-  const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
-  const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
-  return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } } }
-}
+import { APPLY, convert, toApply, toDeployment, type Project, type Texts } from '../../../shared/access/projects.ts'
 
 const apply = async (team: Team, ...confirmed: readonly string[]) =>
   team.scene.deploy(await toApply(team, ...confirmed))
