@@ -14,6 +14,8 @@ import {
 } from '../runtime/userns/index.ts'
 import type { Volume } from '../shared/api-types/volumes.ts'
 import { messageOf, throwIfTransient } from '../shared/base/errors.ts'
+import { isTimeZonePath, isTmpfsVolume } from '../shared/base/harmless-mounts.ts'
+import { isKernelAtLeast } from '../runtime/spec/index.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
 import type { MountRecord } from './record.ts'
@@ -25,9 +27,10 @@ export function leadsOutside(driver: string | undefined, options: Volume['Option
   return !['local', 'replicated'].includes(driver || 'local') || options?.['device'] !== undefined
 }
 
-function isOutsideVolume({ options }: EngineContext, name: string): boolean {
+/** Returns whether the volume cannot get the owners of a user namespace. Linux maps a tmpfs since version 6.3. */
+function isOutsideVolume({ options, kernel }: EngineContext, name: string): boolean {
   const { Driver, Options } = options.volumes.inspect(name)
-  return leadsOutside(Driver, Options)
+  return isTmpfsVolume(Driver, Options ?? {}) ? !isKernelAtLeast(kernel, 6, 3) : leadsOutside(Driver, Options)
 }
 
 /** Returns the stack whose namespace a new container or a build gets on this node, if it asks for that of `stack`. */
@@ -159,6 +162,7 @@ export async function openMapping(context: EngineContext, container: Container):
 
 /** Builds, restore tests and database upgrades bind folders of essaimd. Folders of the host are never mapped. */
 function isDaemonFolder({ options }: EngineContext, { facts }: Container, path: string): boolean {
-  if (facts.userNamespace !== undefined) return facts.temporary === true
+  // A database's upgrade also has the bind mounts of its service.
+  if (facts.userNamespace !== undefined) return facts.temporary === true && !isTimeZonePath(path)
   return path.startsWith(`${options.dataRoot}/`) && !mayHang(path)
 }

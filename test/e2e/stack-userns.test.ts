@@ -34,10 +34,12 @@ services:
       - data:/seed
       - data:/reader:ro
       - special:/special
+      - memory:/memory
+      - /etc/localtime:/etc/localtime:ro
       - ./settings:/settings:ro
       - { type: volume, source: parts, target: /part, volume: { subpath: a/b } }
     deploy: { update_config: { monitor: 1ms }, resources: { limits: { memory: 64m } } }
-volumes: { data: {}, parts: {}, special: {} }
+volumes: { data: {}, parts: {}, special: {}, memory: { driver_opts: { type: tmpfs, device: tmpfs, o: 'uid=33,mode=700' } } }
 secrets: { token: { file: token } }
 configs: { script: { file: script } }
 `
@@ -145,6 +147,11 @@ for (const stack of ['crun', 'runc']) {
     await assert.rejects(inside(stack, 'busybox unshare --user true'), /Operation not permitted/)
   })
 }
+
+test("a tmpfs volume has the stack's owners, and the node's time zone keeps the host's", async () => {
+  const script = 'echo >/memory/file; cat /etc/localtime >/dev/null; busybox stat -c %u /memory /memory/file /etc/localtime'
+  for (const stack of ['crun', 'runc']) assert.equal(await inside(stack, script), '33\n0\n65534')
+})
 
 test('a new volume gets the devices, setuid bits and capabilities of the image', async () => {
   const folder = join(m1.dataRoot, 'volumes/crun_special/_data')

@@ -58,7 +58,7 @@ test("a worker's volume enters a service that excludes the worker only with an a
 
 test('a worker that a new constraint excludes gets no more data, and keeps its old replica', async () => {
   const isOnWorker = async (file: string): Promise<boolean> =>
-    (await w1.host.run(['find', w1.dataRoot, '-ignore_readdir_race', '-name', file])).stdout !== ''
+    (await w1.host.run(['find', w1.dataRoot, '-ignore_readdir_race', '-name', file])).trim() !== ''
   const deploy = (constraints: readonly string[]): Promise<string> => {
     writeStack({ volumes: ['home:/home'] }, constraints, { home: {} })
     return admin('essaim stack deploy ci 2>&1')

@@ -227,7 +227,8 @@ async function hostSource(container: Container, mount: MountRecord, context: Mou
   const { kind, part } = await context.findHostSource(source, mount)
   if (kind === 'missing') {
     if (requiresSource(container.facts.hostConfig, mount)) throw missingSource(source)
-    const owner = mapping.remapping?.owner({ uid: 0, gid: 0 })
+    // A stack's root must own nothing on the host.
+    const owner = container.facts.userNamespace === undefined ? mapping.remapping?.owner({ uid: 0, gid: 0 }) : undefined
     const options = { mayHang: mayHang(source), clock }
     await (part
       ? runFileJob('makePart', { ...part, owner }, options)

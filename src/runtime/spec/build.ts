@@ -208,9 +208,13 @@ export function chooseAppArmor(
 }
 
 /** Returns whether the kernel can make a tree of mounts read-only (Linux 5.12 and later). */
-export function hasRecursiveReadOnly({ kernel }: Pick<KernelFeatures, 'kernel'>): boolean {
-  const [major = 0, minor = 0] = kernel.split('.').map(Number)
-  return major > 5 || (major === 5 && minor >= 12)
+export function hasRecursiveReadOnly(features: Pick<KernelFeatures, 'kernel'>): boolean {
+  return isKernelAtLeast(features, 5, 12)
+}
+
+export function isKernelAtLeast({ kernel }: Pick<KernelFeatures, 'kernel'>, major: number, minor: number): boolean {
+  const [ownMajor = 0, ownMinor = 0] = kernel.split('.').map(Number)
+  return ownMajor > major || (ownMajor === major && ownMinor >= minor)
 }
 
 function needsSharedRoot(input: SpecInput): boolean {

@@ -18,7 +18,7 @@ export {
   buildSpec,
   chooseAppArmor,
   DEFAULT_APPARMOR_PROFILE,
-  hasRecursiveReadOnly,
+  hasRecursiveReadOnly, isKernelAtLeast,
   DEFAULT_MASKED_PATHS,
   DEFAULT_READONLY_PATHS,
   type KernelFeatures,

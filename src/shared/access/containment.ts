@@ -3,10 +3,12 @@ import { MountType, type BuildSpec, type Containment } from '../../../proto/gen/
 import type { ContainerSpec, Mount, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { DEFAULT_CAPABILITY } from '../service-spec/container.ts'
+import { RESTRICTIONS_LEVEL } from '../base/feature-level.ts'
+import { isTimeZonePath, isTmpfsVolume } from '../base/harmless-mounts.ts'
 import { stackAccountId } from './stack-grants.ts'
 import { grantsOf, refusal, stackOwning, type Deployer, type WholeStore } from './users.ts'
 
-type StoredObjects = Pick<WholeStore, 'get'>
+type StoredObjects = Pick<WholeStore, 'get' | 'cluster'>
 type TaskOrigin = Pick<ServiceSpec, 'annotations' | 'task'>
 
 export const isContained = (facts: StoredObjects, stack: string): boolean =>
@@ -87,7 +89,9 @@ export function findHostUse(facts: StoredObjects, task: TaskSpec | undefined): s
   const { devices = [], reservations } = task.resources ?? {}
   if (devices.length > 0 || (reservations?.generic.length ?? 0) > 0) return 'reserves a device'
   const container = task.runtime.value
-  return findHostSetting(container) ?? container.mounts.map(findHostMount).find((use) => use !== undefined)
+  const knowsHarmless = (facts.cluster()?.featureLevel ?? 0) >= RESTRICTIONS_LEVEL
+  const mounts = knowsHarmless ? container.mounts.filter((mount) => !isHarmless(mount)) : container.mounts
+  return findHostSetting(container) ?? mounts.map(findHostMount).find((use) => use !== undefined)
 }
 
 const usesHostNetwork = (facts: StoredObjects, task: TaskSpec | undefined): boolean =>
@@ -104,6 +108,11 @@ function findHostSetting(container: ContainerSpec): string | undefined {
     (name) => !DEFAULT_CAPABILITY.test(name) && !NAMESPACED_CAPABILITY.test(name),
   )
   return capability && `has the capability ${capability}`
+}
+
+function isHarmless({ type, source, readOnly, volume }: Mount): boolean {
+  if (type === MountType.BIND) return readOnly && isTimeZonePath(source)
+  return volume !== undefined && isTmpfsVolume(volume.driverName, volume.driverOptions)
 }
 
 function findHostMount({ type, volume }: Mount): string | undefined {

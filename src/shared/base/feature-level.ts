@@ -72,6 +72,9 @@ export const NODE_TRUST_LEVEL = 9
 /** Needed to ask the leader for the authors of a stack's variables. An earlier build lacks that call. */
 export const ACCESS_QUERIES_LEVEL = 9
 
+/** Needed to store what containment has refused, and to contain tasks with the node's time zone or a tmpfs volume. */
+export const RESTRICTIONS_LEVEL = 9
+
 /** Needed for contained stacks, and for what nodes report for them. An earlier build drops all of that. */
 export const CONTAINMENT_LEVEL = 8
 

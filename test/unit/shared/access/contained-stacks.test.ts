@@ -208,6 +208,18 @@ test("the plan says once why a service keeps the host's ids, and a deployer can 
   assert.deepEqual((await scene.plan(withSettings({ privileged: true }))).Warnings, [])
 })
 
+test("only a read-only time zone and a real tmpfs do not count as a use of the host", async () => {
+  const { scene } = await Team.start()
+  const bind = (source: string, readOnly = true) => ({ type: MountType.BIND, source, target: '/zone', readOnly })
+  const tmpfs = (o: string) => ({ ...VOLUME, volume: { driverOptions: { type: 'tmpfs', device: '/etc', o } } })
+  const harmless = [bind('/etc/localtime'), bind('/usr/share/zoneinfo/Europe/Paris'), tmpfs('size=1m')]
+  const others = [bind('/etc/localtime', false), bind('/usr/share/zoneinfo/../../../etc'), tmpfs('rbind')]
+  for (const mount of [...harmless, ...others]) {
+    const { Warnings } = await scene.plan(withSettings({ mounts: [mount] }))
+    assert.equal(Warnings.join().includes("keeps the host's user ids"), others.includes(mount), JSON.stringify(mount))
+  }
+})
+
 test('the plan warns of an external volume, unless a node has reported it as a plain one', async () => {
   const { scene } = await Team.start()
   const own = { ...VOLUME, volume: { labels: { [STACK_LABEL]: 'shop' } } }
