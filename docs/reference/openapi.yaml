@@ -4554,6 +4554,7 @@ components:
         - git-drift
         - builder-missing
         - not-contained
+        - port-blocked
         - route-conflict
         - proxy
         - route-invalid
@@ -5325,7 +5326,7 @@ components:
           description: At `ready`, call `POST /containers/{id}/attach` with the run's id, and then start it.
         Message:
           type: string
-          description: What it waits for, or why it has ended without an exit code.
+          description: What it waits for, or why it has ended without an exit code. With one, what containment has refused it.
         ExitCode:
           description: Only if the command has ended by itself.
           type: integer

@@ -381,6 +381,8 @@ export interface LogOptions {
   readonly tail: number;
   readonly sinceMs: number;
   readonly untilMs: number;
+  /** For the report of a failure: the node adds a line if containment has refused the running task something. */
+  readonly namesRestriction?: boolean | undefined;
 }
 
 export interface LogLine {
@@ -3379,7 +3381,7 @@ export const LogSubscription = {
 };
 
 function createBaseLogOptions(): LogOptions {
-  return { follow: false, stdout: false, stderr: false, tail: 0, sinceMs: 0, untilMs: 0 };
+  return { follow: false, stdout: false, stderr: false, tail: 0, sinceMs: 0, untilMs: 0, namesRestriction: undefined };
 }
 
 export const LogOptions = {
@@ -3401,6 +3403,9 @@ export const LogOptions = {
     }
     if (message.untilMs !== 0) {
       writer.uint32(48).int64(message.untilMs);
+    }
+    if (message.namesRestriction !== undefined) {
+      writer.uint32(56).bool(message.namesRestriction);
     }
     return writer;
   },
@@ -3454,6 +3459,13 @@ export const LogOptions = {
 
           message.untilMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.namesRestriction = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -3474,6 +3486,7 @@ export const LogOptions = {
     message.tail = object.tail ?? 0;
     message.sinceMs = object.sinceMs ?? 0;
     message.untilMs = object.untilMs ?? 0;
+    message.namesRestriction = object.namesRestriction ?? undefined;
     return message;
   },
 };

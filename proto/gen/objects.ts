@@ -1461,6 +1461,8 @@ export interface StoredTaskCause {
   readonly limitBytes?: number | undefined;
   readonly lackedMemory?: boolean | undefined;
   readonly holder?: string | undefined;
+  readonly restriction?: string | undefined;
+  readonly stack?: string | undefined;
   readonly service?: string | undefined;
   readonly usedBytes?: number | undefined;
   readonly reason?: string | undefined;
@@ -11848,6 +11850,8 @@ function createBaseStoredTaskCause(): StoredTaskCause {
     limitBytes: undefined,
     lackedMemory: undefined,
     holder: undefined,
+    restriction: undefined,
+    stack: undefined,
     service: undefined,
     usedBytes: undefined,
     reason: undefined,
@@ -11870,6 +11874,12 @@ export const StoredTaskCause = {
     }
     if (message.holder !== undefined) {
       writer.uint32(42).string(message.holder);
+    }
+    if (message.restriction !== undefined) {
+      writer.uint32(562).string(message.restriction);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(570).string(message.stack);
     }
     if (message.service !== undefined) {
       writer.uint32(50).string(message.service);
@@ -11925,6 +11935,20 @@ export const StoredTaskCause = {
 
           message.holder = reader.string();
           continue;
+        case 70:
+          if (tag !== 562) {
+            break;
+          }
+
+          message.restriction = reader.string();
+          continue;
+        case 71:
+          if (tag !== 570) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
         case 6:
           if (tag !== 50) {
             break;
@@ -11965,6 +11989,8 @@ export const StoredTaskCause = {
     message.limitBytes = object.limitBytes ?? undefined;
     message.lackedMemory = object.lackedMemory ?? undefined;
     message.holder = object.holder ?? undefined;
+    message.restriction = object.restriction ?? undefined;
+    message.stack = object.stack ?? undefined;
     message.service = object.service ?? undefined;
     message.usedBytes = object.usedBytes ?? undefined;
     message.reason = object.reason ?? undefined;

@@ -40,6 +40,8 @@ export interface NodeReport {
   /** What the node has deleted within a day for lack of space, such as "the removed volume shop_db". */
   readonly lostPoints: readonly string[];
   readonly strains: readonly Strain[];
+  /** Running tasks whose containment has recently refused a connection to a node. */
+  readonly blockedTaskIds: readonly string[];
 }
 
 /** Who exhausts a resource of the node. */
@@ -292,6 +294,7 @@ function createBaseNodeReport(): NodeReport {
     containers: [],
     lostPoints: [],
     strains: [],
+    blockedTaskIds: [],
   };
 }
 
@@ -332,6 +335,9 @@ export const NodeReport = {
     }
     for (const v of message.strains) {
       Strain.encode(v!, writer.uint32(514).fork()).ldelim();
+    }
+    for (const v of message.blockedTaskIds) {
+      writer.uint32(1362).string(v!);
     }
     return writer;
   },
@@ -427,6 +433,13 @@ export const NodeReport = {
 
           message.strains.push(Strain.decode(reader, reader.uint32()));
           continue;
+        case 170:
+          if (tag !== 1362) {
+            break;
+          }
+
+          message.blockedTaskIds.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -453,6 +466,7 @@ export const NodeReport = {
     message.containers = object.containers?.map((e) => ContainerTrouble.fromPartial(e)) || [];
     message.lostPoints = object.lostPoints?.map((e) => e) || [];
     message.strains = object.strains?.map((e) => Strain.fromPartial(e)) || [];
+    message.blockedTaskIds = object.blockedTaskIds?.map((e) => e) || [];
     return message;
   },
 };

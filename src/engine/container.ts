@@ -2,6 +2,7 @@
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import { Waiters } from '../shared/base/waiters.ts'
 import { StreamHub } from '../runtime/container/index.ts'
+import type { Restriction } from '../shared/causes/restrictions.ts'
 import type { MemoryFile, WaitCondition, WaitResult } from './contract.ts'
 import { OpenCopies } from './files/open-copies.ts'
 import type { ContainerFacts, ContainerProgress, ContainerRecord, MountRecord } from './record.ts'
@@ -43,6 +44,8 @@ export class Container {
   /** Delay of the last automatic restart. */
   lastRestartDelayMs = 0
   restartTimer: { clear(): void } | undefined
+  /** The closed destination that the last run has tried to reach, if that run has failed. */
+  refusedDestination: Promise<Restriction | undefined> | undefined
   /** Current paths of the mounted volumes, by destination. */
   sources: ReadonlyMap<string, string> = new Map()
   readonly #waiters: Readonly<Record<WaitCondition, Waiters<WaitResult>>> = {
@@ -57,6 +60,8 @@ export class Container {
 
   constructor(record: ContainerRecord) {
     this.record = record
+    // A one-off command has no log from which `findRestriction` could read.
+    if (record.facts.userNamespace !== undefined) this.hub.tail = Buffer.alloc(0)
     if (record.progress.status !== 'running') this.#ended.resolve()
   }
 

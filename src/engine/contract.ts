@@ -20,6 +20,7 @@ import type {
 import type { EngineEvent } from '../shared/api-types/events.ts'
 import type { TaskEviction } from '../shared/causes/task-codes.ts'
 import type { ContainerUsage } from '../shared/base/resource-counters.ts'
+import type { Restriction } from '../shared/causes/restrictions.ts'
 import type { StrayData } from '../shared/base/volume-notices.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
@@ -295,6 +296,10 @@ export interface ContainerQueries {
     readonly filters: Filters
   }): Promise<readonly ContainerSummary[]>
   inspectBriefly(reference: string): Promise<BriefInspect>
+  /** Returns what containment has recently refused a container that runs or has failed. */
+  findRestriction(reference: string): Promise<Restriction | undefined>
+  /** Returns the ids of the running tasks that have recently tried to reach a closed port of a node. */
+  blockedTasks(): Promise<readonly string[]>
   stats(reference: string): Promise<ContainerStats>
   /** Measures the running containers. Only the metrics may call this, because each call resets the peaks. */
   measure(): Promise<ContainerUsage>

@@ -1,6 +1,6 @@
 /** Stores causes only when every manager can keep them. Until then, readers translate the texts. */
 import { StoredTaskCause, type Service, type NodeDescription } from '../../proto/gen/objects.ts'
-import { CAUSES_LEVEL } from '../shared/base/feature-level.ts'
+import { CAUSES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
 import type { TaskCause } from '../shared/causes/tasks.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -8,7 +8,10 @@ export const keepsCauses = (view: ReadView): boolean => (view.cluster()?.feature
 
 /** Returns the value for `TaskStatus.cause`. */
 export function toStoredCause(view: ReadView, cause: TaskCause | undefined): StoredTaskCause | undefined {
-  return cause && keepsCauses(view) ? StoredTaskCause.create(cause) : undefined
+  if (cause === undefined || !keepsCauses(view)) return undefined
+  const stored = StoredTaskCause.create(cause)
+  const keepsRestriction = (view.cluster()?.featureLevel ?? 0) >= RESTRICTIONS_LEVEL
+  return keepsRestriction ? stored : { ...stored, restriction: undefined, stack: undefined }
 }
 
 /** Leaves out which task has stopped the service's update, unless that can be stored. */

@@ -159,6 +159,14 @@ export interface BlockedDestinations {
   readonly blocksNodePorts: boolean
 }
 
+export interface RefusedConnection {
+  /** The container that has the sender's address now. An earlier one may have made the attempt. */
+  readonly containerId: string
+  readonly destination: 'node-ports' | 'metadata'
+  /** Time since the last attempt. */
+  readonly ageMs: number
+}
+
 export interface SandboxRequest {
   readonly containerId: string
   readonly containerName: string
@@ -326,6 +334,8 @@ export interface NetworkPlane {
   createSandbox(request: SandboxRequest): Promise<SandboxState>
   sandbox(containerId: string): SandboxState | undefined
   sandboxes(): readonly SandboxState[]
+  /** Returns the attempts of the last five minutes to reach `BlockedDestinations`, for the sandboxes that exist at the call. */
+  refusedConnections(): Promise<readonly RefusedConnection[]>
   /** Connects to a TCP port of the sandbox itself. Returns undefined if nothing accepts the connection. */
   dial(sandbox: SandboxState, port: number): Promise<Duplex | undefined>
   /** @throws `sandbox-not-found`, `network-not-found`, `endpoint-exists`, `host-network`, `address-in-use` */

@@ -15,6 +15,7 @@ import type {
   Passage,
   PlaneNotice,
   PluginLink,
+  RefusedConnection,
   SandboxRequest,
   SandboxState,
 } from './contract.ts'
@@ -41,6 +42,7 @@ import { recoverSandboxes } from './sandbox-recovery.ts'
 import { openPlaneStore } from './store.ts'
 import { dialSandbox } from './sandbox-dialer.ts'
 import { routableAddresses } from './plan/host-addresses.ts'
+import { readRefusedConnections } from './refusals.ts'
 
 /** Interval between audits, which compare the kernel with the wanted state. */
 const AUDIT_MS = 30_000
@@ -224,6 +226,10 @@ export class Plane implements NetworkPlane {
       .sandboxes()
       .filter((record) => record.ready)
       .map((record) => this.#stateOf(record))
+  }
+
+  async refusedConnections(): Promise<readonly RefusedConnection[]> {
+    return this.#parts ? await readRefusedConnections(this.#parts.kernel, this.#state.model()) : []
   }
 
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState> {

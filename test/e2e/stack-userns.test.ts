@@ -212,6 +212,34 @@ test('a new volume is not filled with a file whose owner is beyond the range', a
   )
 })
 
+test('a build that unpacks a file with a high owner fails with the workaround, which works', async () => {
+  users.write('package.tar', rawTar({ name: 'index.js', pax: { uid: '1516583083' } }))
+  // Unlike GNU tar, that of busybox ignores the error.
+  await run('tar -chf gnu.tar /usr/bin/tar $(ldd /usr/bin/tar | grep -o "/[^ ]*")')
+  const deploy = (flags: string): Promise<string> => {
+    const dockerfile = `FROM app:1\nADD gnu.tar /\nCOPY package.tar /\nRUN /usr/bin/tar ${flags} -xf package.tar`
+    users.write('npm.yaml', JSON.stringify({ services: { web: { build: { context: '.', dockerfile_inline: dockerfile }, scale: 0 } } }))
+    return run('essaim stack deploy -c npm.yaml npm')
+  }
+  await assert.rejects(deploy(''), /containment of npm has refused .* "tar --no-same-owner"/)
+  await deploy('--no-same-owner')
+})
+
+test('a task or a command that cannot create a device file fails with the workaround', async () => {
+  const mknod = 'busybox mknod /dev/tun c 10 200'
+  const advice = /has refused to create a device file .* "userns_mode: host"/
+  await assert.rejects(run(`essaim stack run --entrypoint env crun web ${mknod}`), advice)
+  users.write('vpn.yaml', JSON.stringify({ services: { web: { image: 'app:1', entrypoint: mknod } } }))
+  await assert.rejects(run('essaim stack deploy -c vpn.yaml vpn'), advice)
+})
+
+test('a volume on a file system without idmapped mounts fails with the workaround', async () => {
+  await m1.docker('volume', 'create', 'ram_data')
+  await m1.host.run(['mount', '-t', 'ramfs', 'ramfs', join(m1.dataRoot, 'volumes/ram_data/_data')])
+  users.write('ram.yaml', "{ services: { web: { image: 'app:1', volumes: ['data:/data'] } }, volumes: { data: {} } }")
+  await assert.rejects(run('essaim stack deploy -c ram.yaml ram'), /contained stack.* idmapped mounts.* "userns_mode: host"/)
+})
+
 test("a task whose external volume is a folder of the host keeps the host's ids", async () => {
   await m1.docker('volume', 'create', '-o', 'o=bind', '-o', 'type=none', '-o', `device=${users.folder}`, 'outside')
   const output = await run('essaim stack deploy -c external.yaml outer 2>&1')

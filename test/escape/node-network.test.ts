@@ -121,6 +121,44 @@ test('a build and a one-off command of a contained stack reach no more than its 
   assert.deepEqual(listReached(await admin('essaim stack run shop web sh /try </dev/null')), ALLOWED)
 })
 
+test('a refused connection is named by the status, and by the failure of a command, a task or a build', async () => {
+  const grant = (stack: string, kind = 'node-ports') => new RegExp(`essaim stack grant ${stack} --reach ${kind}`)
+  const outputOf = async (script: string): Promise<string> => (await users.try('local', `${script} 2>&1 </dev/null`)).stdout
+  const connect = (target: string): string => `busybox nc ${target} -e busybox true`
+  assert.match(await outputOf('essaim status'), grant('shop'))
+  assert.match(await outputOf(`essaim stack run shop web ${connect('fd00:ec2::254 9000')}`), grant('shop', 'metadata'))
+  assert.doesNotMatch(await outputOf(`essaim stack run shop web ${connect('198.18.60.1 9')}`), /containment/)
+
+  const database = connect(`${MANAGER} 9000`)
+  const base = { image: 'demo:1', stop_grace_period: '10ms' }
+  const failures = {
+    exits: { ...base, entrypoint: database },
+    unhealthy: { ...base, healthcheck: { test: database, interval: '200ms', retries: 1, start_period: '1ms' } },
+    build: { build: { context: 'site', dockerfile_inline: `FROM demo:1\nRUN ${database}` } },
+  }
+  for (const [stack, app] of Object.entries(failures)) {
+    users.write('failing.yaml', JSON.stringify({ services: { app } }))
+    assert.match(await outputOf(`essaim stack deploy -c failing.yaml ${stack}`), grant(stack))
+  }
+})
+
+test('a release that fails for server errors names the refused connection of its running task', async () => {
+  const page = `busybox nc ${MANAGER} 9000 -e busybox true || printf "HTTP/1.0 500 Error\\r\\n\\r\\n"`
+  const Dockerfile = 'FROM demo:1\nCOPY --chmod=755 page /www/cgi-bin/'
+  await admin('mkdir broken')
+  users.write('broken/page', `#!/bin/sh\n${page}`)
+  users.write('broken/Dockerfile', Dockerfile)
+  users.write('broken.yaml', COMPOSE.replace('build: site', 'build: broken').replace('monitor: 1ms', 'monitor: 60s'))
+  const { stdout } = await users.try(
+    'local',
+    `while sleep 0.1; do curl -s -H 'Host: shop.test' '${WORKER}/cgi-bin/page?[1-5]' || true; done >/dev/null 2>&1 &
+    essaim stack deploy -c broken.yaml shop 2>&1 || true
+    kill $!`,
+  )
+  assert.match(stdout, /server error/)
+  assert.match(stdout, /essaim stack grant shop --reach node-ports/)
+})
+
 test("a deployer's ADD reaches neither a node nor a metadata service at its public address", async () => {
   await admin('essaim api enable; mkdir blog')
   await users.add('mallory', '--role deployer --stack blog')

@@ -187,6 +187,7 @@ class RunSession {
     if (ExitCode === undefined) throw toRunError(Message)
     await this.#copying
     if (!this.#isOutputComplete) throw toRunError('a part of its output was lost with the connection')
+    if (Message !== '') this.#cli.stderr.write(`Note: ${toPlainText(Message)}\n`)
     return ExitCode
   }
 }

@@ -11,7 +11,7 @@ import type { ContainerEnds } from './container-ends.ts'
 export interface ReportSources {
   readonly proxy: HttpProxy
   readonly places: Pick<PlaceWatch, 'measure'>
-  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'inspect' | 'events' | 'noticeMemoryKills'>
+  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'blockedTasks' | 'inspect' | 'events' | 'noticeMemoryKills'>
   /** Returns what is wrong with the parts of this node. */
   faults(): Promise<readonly string[]>
   /** See `NodeReport.lostPoints`. */
@@ -33,6 +33,7 @@ export async function createReport(sources: ReportSources, ends: ContainerEnds) 
     ...places[0],
     places,
     strays,
+    blockedTaskIds: await sources.engine.blockedTasks(),
     containers,
     warnings,
     strains: sources.strains(),

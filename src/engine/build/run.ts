@@ -2,6 +2,7 @@
 import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
 import { formatEviction } from '../../shared/causes/task-sentences.ts'
 import type { HostConfig, Mount } from '../../shared/api-types/containers.ts'
+import type { Restriction } from '../../shared/causes/restrictions.ts'
 import type { ContainerEngine, MemoryFile } from '../contract.ts'
 import type { BuildReporter } from './reporter.ts'
 import type { BlockedDestinations } from '../../overlay/contract.ts'
@@ -49,7 +50,7 @@ function chargeMemoryFiles({ container, memoryFiles }: RunRequest): Partial<Host
 
 /**
  * Runs the command, and calls `commit` with the id of the ended container.
- * @throws failed-precondition `command-failed`, with `exitCode`; resource-exhausted `secrets-too-large`, `build-evicted`; errors of the engine
+ * @throws failed-precondition `command-failed`, with `exitCode` and `restriction`; resource-exhausted `secrets-too-large`, `build-evicted`; errors of the engine
  */
 export async function runCommand<T>(
   parts: RunParts,
@@ -107,18 +108,18 @@ async function runToEnd({ engine, reporter, signal }: RunParts, id: string, comm
     if (exitCode === 0) return
     const { eviction } = await engine.inspectBriefly(id)
     if (eviction) throw resourceExhausted('build-evicted', `the build was ${formatEviction(eviction)}`)
-    throw commandFailed(command, exitCode)
+    throw commandFailed(command, exitCode, await engine.findRestriction(id))
   } finally {
     streams.close()
   }
 }
 
-function commandFailed(command: readonly string[], exitCode: number): Error {
+function commandFailed(command: readonly string[], exitCode: number, restriction: Restriction | undefined): Error {
   return new EssaimError({
     class: 'failed-precondition',
     code: 'command-failed',
     message: `The command '${command.join(' ')}' returned a non-zero code: ${exitCode}`,
-    facts: { exitCode, command: command.join(' ') },
+    facts: { exitCode, command: command.join(' '), ...(restriction && { restriction }) },
   })
 }
 

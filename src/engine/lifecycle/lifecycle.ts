@@ -12,6 +12,7 @@ import type { ExecTable } from '../io/exec.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { MemoryWatch } from '../memory/watch.ts'
 import type { ContainerProgress } from '../record.ts'
+import { findRefusedDestination } from '../queries/restrictions.ts'
 import { DatabaseGuard } from './databases.ts'
 import type { Eraser } from './eraser.ts'
 import type { HealthMonitor } from './health-monitor.ts'
@@ -162,6 +163,8 @@ export class Lifecycle {
     progress.paused = false
     progress.finishedNs = String(nowNs(this.#context))
     bestEffortSync('read the OOM events of a container', () => noteOutOfMemory(this.#context, container))
+    const hasFailed = exitCode !== 0 && !progress.stoppedByUser
+    container.refusedDestination = hasFailed ? findRefusedDestination(this.#context, container) : undefined
     this.#memory.end(container)
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')

@@ -9,12 +9,15 @@ import { briefInspect, inspectContainer } from '../queries/inspect.ts'
 import { Listing } from '../queries/listing.ts'
 import { listProcesses } from '../queries/top.ts'
 import { listProcessStrains } from '../stack-cgroups.ts'
+import { findRestriction, listBlockedTasks } from '../queries/restrictions.ts'
 
 export function createContainerQueries({ context, execs, health, memory, get }: EngineParts): ContainerQueries {
   const listing = new Listing(context)
   return {
     list: async (options) => listing.list(options),
     inspectBriefly: (reference) => Promise.resolve().then(() => briefInspect(get(reference))),
+    findRestriction: async (reference) => findRestriction(context, get(reference)),
+    blockedTasks: () => listBlockedTasks(context),
     stats: async (reference) => readStats(context, get(reference)),
     measure: () => readUsage(context, memory),
     listStrains: () => [...listProcessStrains(context), ...memory.listStrains()],

@@ -17,6 +17,7 @@ import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { createTcpSocket, openBoundSocket } from './sockets.ts'
 import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, KernelResult } from '../model/steps.ts'
 import { redirectFlows } from './udp-flows.ts'
+import { FAMILY_NUMBERS, listSenders } from './nftables/index.ts'
 
 type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: Kind }>
 type Executors = { readonly [Kind in KernelStep['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }
@@ -78,6 +79,8 @@ const executors: Executors = {
   sysctl: (spaces, step) => spaces.within(step.ns, () => writeSysctl(step)),
   nft: (spaces, step) => spaces.changeRules(step.ns, step.changes, step.whole === true, step.owned === true),
   'nft.describe': (spaces, step) => spaces.describeRules(step.ns, step.family, step.table),
+  'nft.senders': (spaces, { set }) =>
+    [FAMILY_NUMBERS.ip, FAMILY_NUMBERS.ip6].flatMap((family) => listSenders(spaces.netfilter(HOST_NAMESPACE), family, TABLE, set)),
   'firewall.open': (spaces, step) =>
     openForward(
       spaces.tablesThatDropForwarded(HOST_NAMESPACE).filter((name) => name !== `ip ${TABLE}`),

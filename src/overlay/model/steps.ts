@@ -229,6 +229,8 @@ export type KernelStep = Tolerant &
         readonly family: TableChange['family']
         readonly table: string
       }
+    /** Returns the senders that the rules have put into a set of the host's tables, for both IP versions. */
+    | { readonly do: 'nft.senders'; readonly set: string }
     /** Lets packets of these bridges pass the host's firewall. Returns the tables that still drop them. */
     | { readonly do: 'firewall.open'; readonly bridges: readonly string[]; readonly filtersPorts?: true }
     /** Returns a `RulesState`: whether another program has changed the rules since the plane last wrote all of them. */
@@ -271,10 +273,17 @@ export type KernelResult =
   | readonly ObservedLink[]
   | readonly number[]
   | readonly HeldSockets[]
+  | readonly RecentSender[]
   | readonly string[]
   | string
   | number
   | undefined
+
+export interface RecentSender {
+  readonly bridge: string
+  readonly macAddress: string
+  readonly expiresInMs: number
+}
 
 /** An error as plain data, which can be sent between threads. */
 export interface FailureRecord {

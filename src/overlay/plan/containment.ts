@@ -9,7 +9,7 @@ import type { Model, SandboxRecord } from './model.ts'
 
 /** Returns undefined if this node has no contained container: it then needs no rules. */
 export function containmentRulesInput(model: Model, family: Family): ContainmentRulesInput | undefined {
-  const interfaces = model.sandboxes.flatMap((sandbox) => listInterfaces(model, sandbox))
+  const interfaces = model.sandboxes.flatMap((sandbox) => listContainedInterfaces(model, sandbox))
   if (interfaces.length === 0) return undefined
   const { nodes = [], services = [], proxyPorts = [] } = model.cluster ?? {}
   const isOfFamily = (address: string): boolean => isIpv6Text(address) === (family === 6)
@@ -31,7 +31,7 @@ export function containmentRulesInput(model: Model, family: Family): Containment
 }
 
 /** Interfaces that are on no bridge, such as those of macvlan, do not lead through the host. */
-function listInterfaces(model: Model, { blocked, endpoints }: SandboxRecord): readonly ContainedInterface[] {
+export function listContainedInterfaces(model: Model, { blocked, endpoints }: SandboxRecord): readonly ContainedInterface[] {
   if (blocked === undefined) return []
   return endpoints.flatMap(({ networkId, hostInterface, macAddress }) => {
     const network = hostInterface === '' ? undefined : findNetwork(model, networkId)

@@ -30,14 +30,19 @@ export interface ContainmentRulesInput {
 
 const SENDER = 'iifname . ether saddr'
 
+/** The kernel records in these sets which senders it has refused, so that their failures can name the reason. */
+export const REFUSAL_SETS = { 'node-ports': 'e_refused_nodes', metadata: 'e_refused_metadata' } as const
+/** Longer than programs usually wait between two attempts. */
+export const REFUSAL_KEPT_MS = 300_000
+
 export function addContainment(builder: RulesetBuilder, input: ContainmentRulesInput, words: FamilyWords): void {
   const { family: ip } = words
   addSets(builder, input, words)
-  // A reset for a late packet could end a connection that is allowed.
-  builder.chain('e_blocked', ['ct state invalid drop', 'goto e_reset'])
+  addRefusal(builder, 'e_block_metadata', REFUSAL_SETS.metadata)
+  addRefusal(builder, 'e_blocked', REFUSAL_SETS['node-ports'])
   builder.chain(
     'e_metadata',
-    METADATA_RANGES[ip].map((range) => `${ip} daddr ${range} goto e_blocked`),
+    METADATA_RANGES[ip].map((range) => `${ip} daddr ${range} goto e_block_metadata`),
   )
   const icmp = `meta l4proto ${ip === 'ip' ? 'icmp' : 'ipv6-icmp'} accept`
   // Connections to the other published ports of this node are forwarded, and do not come here.
@@ -67,6 +72,17 @@ export function addContainment(builder: RulesetBuilder, input: ContainmentRulesI
     ['oifname @e_ours accept', ...common, `${SENDER} @e_no_nodes ${ip} daddr @e_node_addresses goto e_other_node`],
     'type filter hook forward priority 2',
   )
+}
+
+function addRefusal(builder: RulesetBuilder, chain: string, set: string): void {
+  builder.set(set, `type ifname . ether_addr; flags dynamic,timeout; timeout ${REFUSAL_KEPT_MS / 1_000}s`, [])
+  builder.chain(chain, [
+    // A reset for a late packet could end a connection that is allowed.
+    'ct state invalid drop',
+    // Broadcasts and multicasts also arrive at the node, but are no attempt to connect to it.
+    `iifname . ether daddr @e_own_macs update @${set} { ${SENDER} }`,
+    'goto e_reset',
+  ])
 }
 
 function addSets(builder: RulesetBuilder, input: ContainmentRulesInput, words: FamilyWords): void {

@@ -12,6 +12,8 @@ const QUEUE_LIMIT_BYTES = 1 << 20
 const CHUNK_OVERHEAD_BYTES = 256
 /** Input that is kept for a container that has not started. Writers of more input wait for the start. */
 const EARLY_LIMIT_BYTES = 1 << 20
+/** Enough for a program's last error. */
+const TAIL_BYTES = 4_096
 
 export interface Subscription {
   readonly output: AsyncIterable<OutputChunk>
@@ -71,6 +73,8 @@ class Subscriber implements AsyncIterator<OutputChunk> {
 }
 
 export class StreamHub {
+  /** The end of the output that clients have received. It is kept only once this has a value. */
+  tail: Buffer | undefined
   readonly #subscribers = new Set<Subscriber>()
   #socket: AttachSocket | undefined
   #paused = false
@@ -190,6 +194,7 @@ export class StreamHub {
   }
 
   #distribute(chunk: OutputChunk): void {
+    this.tail &&= Buffer.concat([this.tail, chunk.data.subarray(-TAIL_BYTES)]).subarray(-TAIL_BYTES)
     let full = false
     for (const subscriber of this.#subscribers) {
       if (!subscriber.streams.has(chunk.stream)) continue

@@ -26,6 +26,10 @@ import { mountWithOwners } from './kernel.ts'
 /** Source: statfs(2). */
 const OVERLAYFS_MAGIC = 0x794c7630
 
+const IDMAP_ADVICE =
+  'a contained stack, like --userns-remap, needs a file system with idmapped mounts; ' +
+  'move the files to ext4, XFS or btrfs, or let an admin set "userns_mode: host"'
+
 /** Only the host's root may enter: in these mounts, a stack's root owns the layers of all images. */
 const mappedFolder = (execRoot: string): string => join(execRoot, 'mapped')
 const rootsFolder = (execRoot: string): string => join(execRoot, 'roots')
@@ -74,7 +78,7 @@ export class MappedFolders implements Disposable {
       mountWithOwners(source, target, this.#namespaceFd)
     } catch (cause) {
       removeMountPoint(target)
-      throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, { cause })
+      throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, { cause, hint: IDMAP_ADVICE })
     }
     this.#mounts.push({ source, device: stats.dev, target })
     return target

@@ -107,3 +107,15 @@ export function translateStartError(message: string): 'not-found' | 'not-executa
     return 'not-found'
   return /permission denied|not a directory|is a directory/i.test(message) ? 'not-executable' : undefined
 }
+
+/** The operation and the error, as tar, coreutils, busybox, Node.js and Go print them in one line. */
+const NAMESPACE_ERRORS = [
+  ['high-ids', /chown|chgrp|ownership|set(e|re|res)?[ug]id|setgroups/i, /invalid argument|EINVAL/i],
+  ['device-files', /mknod|special file|create node/i, /operation not permitted|EPERM/i],
+] as const
+
+/** Returns what a user namespace has refused, by a program's output. The kernel keeps no record of that. */
+export function translateNamespaceError(output: string): (typeof NAMESPACE_ERRORS)[number][0] | undefined {
+  const lines = output.split('\n')
+  return NAMESPACE_ERRORS.find(([, call, error]) => lines.some((line) => call.test(line) && error.test(line)))?.[0]
+}

@@ -1,4 +1,5 @@
 /** The causes that a task can have. `tasks.ts` reads and checks them. */
+import type { RestrictionFacts } from './restrictions.ts'
 
 /** Causes that have no facts. */
 export const PLAIN_CODES = [
@@ -30,12 +31,13 @@ export type EvictionReason = (typeof EVICTION_REASONS)[number]
 
 export type TaskCause =
   | { readonly code: (typeof PLAIN_CODES)[number] }
-  | { readonly code: 'exited' | 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
+  | ({ readonly code: 'exited'; readonly exitCode: number } & RestrictionFacts)
+  | { readonly code: 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
   | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
   /** Its node has killed it, because memory ran out. It has no `reason` if the kernel chose it, and it was not to blame. */
   | { readonly code: 'evicted'; readonly usedBytes: number; readonly reason?: EvictionReason }
   /** `lackedMemory`: the kernel had killed one of its processes. */
-  | { readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean }
+  | ({ readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean } & RestrictionFacts)
   /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
   | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
 

@@ -2,6 +2,7 @@
 import { NODE_OUT_OF_MEMORY } from '../base/node-down.ts'
 import type { EvictionReason, TaskEviction } from './task-codes.ts'
 import { type TaskCause, type TaskError, findTaskCause, lackedMemory, type StatusWithError } from './tasks.ts'
+import { withRestriction } from './restrictions.ts'
 
 /** A shell reports a signal as 128 plus its number. */
 const EXIT_MEANINGS: Readonly<Record<number, string>> = {
@@ -41,10 +42,10 @@ export function formatTaskError({ error, cause }: TaskError): string {
   switch (cause.code) {
     case 'exited': {
       const meaning = EXIT_MEANINGS[cause.exitCode]
-      return `it exited with status ${cause.exitCode}${meaning === undefined ? '' : ` (${meaning})`}`
+      return withRestriction(`it exited with status ${cause.exitCode}${meaning === undefined ? '' : ` (${meaning})`}`, cause)
     }
     case 'unhealthy':
-      return `its health check failed${formatKill(cause)}`
+      return withRestriction(`its health check failed${formatKill(cause)}`, cause)
     case 'out-of-memory':
       return `it ran out of memory (${formatMemoryLimit(cause)})`
     case 'node-out-of-memory':
@@ -64,9 +65,9 @@ export function formatTaskError({ error, cause }: TaskError): string {
 export function formatLastingError({ error, cause }: TaskError): string {
   switch (cause.code) {
     case 'exited':
-      return `it exits with code ${cause.exitCode}`
+      return withRestriction(`it exits with code ${cause.exitCode}`, cause)
     case 'unhealthy':
-      return `its health check fails${formatKill(cause)}`
+      return withRestriction(`its health check fails${formatKill(cause)}`, cause)
     case 'out-of-memory':
       return `it runs out of memory (${formatMemoryLimit(cause)})`
     case 'node-out-of-memory':

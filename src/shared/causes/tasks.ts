@@ -6,6 +6,7 @@
  */
 import { translateTaskError, translateUpdateMessage } from './foreign-texts.ts'
 import { DATABASE_HOLDERS, EVICTION_REASONS, PLAIN_CODES, type TaskCause } from './task-codes.ts'
+import { parseRestriction } from './restrictions.ts'
 
 export type { DatabaseHolder, TaskCause } from './task-codes.ts'
 
@@ -24,6 +25,8 @@ interface UncheckedCause {
   readonly reason?: string | undefined
   readonly lackedMemory?: boolean | undefined
   readonly holder?: string | undefined
+  readonly restriction?: string | undefined
+  readonly stack?: string | undefined
   readonly service?: string | undefined
 }
 
@@ -37,6 +40,7 @@ export function parseTaskCause(stored: UncheckedCause): TaskCause {
   const { code, exitCode = 0, limitBytes = 0, lackedMemory = false, service = '' } = stored
   switch (code) {
     case 'exited':
+      return { code, exitCode, ...parseRestriction(stored) }
     case 'node-down':
     case 'node-out-of-memory':
       return { code, exitCode }
@@ -47,7 +51,7 @@ export function parseTaskCause(stored: UncheckedCause): TaskCause {
       return { code, usedBytes: Math.max(0, stored.usedBytes ?? 0), ...(reason && { reason }) }
     }
     case 'unhealthy':
-      return { code, exitCode, lackedMemory }
+      return { code, exitCode, lackedMemory, ...parseRestriction(stored) }
     case 'database-in-use': {
       const holder = DATABASE_HOLDERS.find((known) => known === stored.holder) ?? 'container'
       return { code, holder, service: /^[\w.-]{1,255}$/.test(service) ? service : '' }

@@ -1,11 +1,27 @@
-/** Finds tasks of contained stacks that have less protection than they should. */
+/** Finds tasks of contained stacks that have less protection than they should, or that containment keeps from a node. */
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { CONTAINMENT_LEVEL } from '../base/feature-level.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 
 export function findContainmentProblems(facts: StatusFacts): readonly ProblemFinding[] {
-  return [...findNodeProblems(facts), ...(facts.exposedServices ?? []).map(toServiceProblem)]
+  return [...findNodeProblems(facts), ...(facts.exposedServices ?? []).map(toServiceProblem), ...findBlockedServices(facts)]
+}
+
+/** A node can report only its own tasks. */
+function findBlockedServices({ reports, services }: StatusFacts): readonly ProblemFinding[] {
+  const blocked = new Set(reports.flatMap(({ nodeId, blockedTaskIds }) => blockedTaskIds.map((id) => `${nodeId} ${id}`)))
+  if (blocked.size === 0) return []
+  return services
+    .filter(({ slots }) => slots.flat().some(({ nodeId, id }) => blocked.has(`${nodeId} ${id}`)))
+    .map(({ service }) => {
+      const subject = toServiceSubject(service)
+      return createFinding('port-blocked', `blocked/${service.id}`, {
+        subject,
+        message: `Service ${subject.name} tries to reach an unpublished port of a node, which the containment of ${subject.stack} refuses`,
+        advice: `If it needs a server there, an admin must run "essaim stack grant ${subject.stack} --reach node-ports"`,
+      })
+    })
 }
 
 function toServiceProblem(service: Service): ProblemFinding {

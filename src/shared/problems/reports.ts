@@ -20,6 +20,7 @@ export function parseNodeReport(reply: unknown): NodeReport {
     totalBytes: toNumber(totalBytes),
     warnings: toList(warnings).map(toText),
     lostPoints: toList(toFields(reply)['lostPoints']).map(toText),
+    blockedTaskIds: toList(toFields(reply)['blockedTaskIds']).map(toText),
     proxyProblem: toText(proxyProblem),
     places: toList(places).map(toFields).map(toPlace),
     strains: toList(toFields(reply)['strains']).map(toFields).map(toStrain),

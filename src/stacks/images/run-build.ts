@@ -5,6 +5,7 @@ import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import type { BuildReporter, BuildRequest } from '../../engine/build/index.ts'
 import { Printer } from '../../engine/build/printer.ts'
 import type { BuildEvent, BuildOrder } from '../../shared/peer/calls/builds.ts'
+import { parseRestriction, withRestriction } from '../../shared/causes/restrictions.ts'
 import type { ImageParts } from './parts.ts'
 import { formatMebibytes, toHostConfig, watchLimits } from './limits.ts'
 import { listBuiltTags, toScope } from './node-images.ts'
@@ -71,7 +72,8 @@ export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<No
     const { exitCode } = error.facts
     const message = `the last command in the build's log exited with status ${String(exitCode)}`
     const cause = `the build may have exceeded its ${formatMebibytes(order.limits.memoryBytes)} of memory`
-    throw failedPrecondition('command-failed', exitCode === KILLED ? `${message}; ${cause}` : message)
+    const refused = parseRestriction({ ...error.facts, stack: order.stack })
+    throw failedPrecondition('command-failed', exitCode === KILLED ? `${message}; ${cause}` : withRestriction(message, refused))
   }
 }
 

@@ -28,6 +28,7 @@ import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import { MAX_MOUNTED_VOLUMES } from '../../shared/base/volume-limits.ts'
+import { formatRestriction, type RestrictionFacts } from '../../shared/causes/restrictions.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { toExitError, type Exit } from '../tasks/transitions.ts'
 import {
@@ -71,6 +72,7 @@ export type TaskEngine = Pick<
   | 'remove'
   | 'wait'
   | 'inspectBriefly'
+  | 'findRestriction'
   | 'inspect'
   | 'logs'
   | 'list'
@@ -394,21 +396,31 @@ class ContainerController {
 
   async #exitOf(id: string, end: { readonly exitCode: number; readonly error?: string }): Promise<Exit> {
     const { State: state, eviction } = await this.#components.engine.inspectBriefly(id)
-    const exit = { exitCode: end.exitCode, error: end.error ?? state.Error }
+    const refused = end.exitCode === 0 ? undefined : await this.#findRestriction(id)
+    const exit = { exitCode: end.exitCode, error: end.error ?? state.Error, ...(refused && { refused }) }
     if (eviction) return { ...exit, cause: { code: 'evicted', ...eviction } }
     const limitBytes = this.#task().spec?.resources?.limits?.memoryBytes ?? 0
     const isKnown = state.OOMKilled && exit.exitCode !== 0 && (limitBytes > 0 || exit.error !== '')
     return isKnown ? { ...exit, outOfMemory: { limitBytes } } : exit
   }
 
+  async #findRestriction(id: string): Promise<Required<RestrictionFacts> | undefined> {
+    const { containment } = this.#task()
+    if (containment === undefined) return undefined
+    const restriction = await this.#components.engine.findRestriction(id)
+    return restriction && { restriction, stack: containment.stack }
+  }
+
   async #stopUnhealthy(id: string, signal: AbortSignal): Promise<Exit> {
+    const refused = await this.#findRestriction(id)
     await this.#stop(id)
     signal.throwIfAborted()
     const { State: state } = await this.#components.engine.inspectBriefly(id)
     return {
       exitCode: state.ExitCode,
       error: state.OOMKilled ? `${UNHEALTHY}; a process was killed: out of memory` : UNHEALTHY,
-      cause: { code: 'unhealthy', exitCode: state.ExitCode, lackedMemory: state.OOMKilled },
+      cause: { code: 'unhealthy', exitCode: state.ExitCode, lackedMemory: state.OOMKilled, ...refused },
+      ...(refused && { refused }),
     }
   }
 
@@ -496,6 +508,16 @@ class ContainerController {
     // come between two pieces.
     for await (const { stream, timestampNs, line } of joinedLines(batches))
       yield { stream, timestampNs, data: line, attributes }
+    if (options.namesRestriction) yield* this.#describeRestriction(id)
+  }
+
+  /** A task that still runs has no error that could name what containment has refused. */
+  async *#describeRestriction(id: string): AsyncIterable<TaskLogEntry> {
+    const refused = (await this.#existing()).State.Running ? await this.#findRestriction(id) : undefined
+    if (refused === undefined) return
+    const data = Buffer.from(`essaim: ${formatRestriction(refused.restriction, refused.stack)}\n`)
+    const timestampNs = BigInt(Math.ceil(this.#components.clock.wallMs())) * 1_000_000n
+    yield { stream: 'stderr', timestampNs, data, attributes: {} }
   }
 
   /**

@@ -10,6 +10,7 @@ import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../shared/base/node-down.
 import { mentionsFullDisk } from '../../shared/causes/foreign-texts.ts'
 import { formatEviction, formatMemoryLimit } from '../../shared/causes/task-sentences.ts'
 import { type TaskCause, type TaskError, parseTaskCause } from '../../shared/causes/tasks.ts'
+import { withRestriction, type RestrictionFacts } from '../../shared/causes/restrictions.ts'
 
 export type TaskStep =
   /** Nothing to do until the desired state changes. */
@@ -37,6 +38,8 @@ export interface Exit {
   readonly outOfMemory?: { readonly limitBytes: number }
   /** Set if the executor has ended the task, or judges its end as a failure. */
   readonly cause?: TaskCause
+  /** What containment has refused the task before. */
+  readonly refused?: RestrictionFacts
 }
 
 /** Exit code after SIGKILL. */
@@ -70,12 +73,12 @@ export function afterExit(exit: Exit): Outcome {
   return { state: TaskState.FAILED, message: 'started', error: exitText(exit), cause: toExitCause(exit) }
 }
 
-function toExitCause({ exitCode, error, outOfMemory, cause }: Exit): TaskCause {
+function toExitCause({ exitCode, error, outOfMemory, cause, refused }: Exit): TaskCause {
   if (cause !== undefined) return cause
   if (error === NODE_WENT_DOWN) return { code: 'node-down', exitCode }
   if (error === NODE_OUT_OF_MEMORY) return { code: 'node-out-of-memory', exitCode }
   if (error !== '') return { code: 'other' }
-  return outOfMemory ? { code: 'out-of-memory', exitCode, ...outOfMemory } : { code: 'exited', exitCode }
+  return outOfMemory ? { code: 'out-of-memory', exitCode, ...outOfMemory } : { code: 'exited', exitCode, ...refused }
 }
 
 /** Returns the error for a task that has ended while it was starting. */
@@ -96,9 +99,9 @@ export function toTaskError(thrown: unknown): TaskError {
 /** Returns the message with which `service ps` shows how a task ended. */
 function exitText(exit: Exit): string {
   if (exit.cause?.code === 'evicted') return formatEviction(exit.cause)
-  if (exit.exitCode === 0 && exit.error !== '') return `task: ${exit.error}`
+  if (exit.exitCode === 0 && exit.error !== '') return withRestriction(`task: ${exit.error}`, exit.refused ?? {})
   const status = `task: non-zero exit (${exit.exitCode})`
-  if (exit.outOfMemory === undefined) return exit.error === '' ? status : `${status}: ${exit.error}`
+  if (exit.outOfMemory === undefined) return withRestriction(exit.error === '' ? status : `${status}: ${exit.error}`, exit.refused ?? {})
   const reason = exit.error || formatMemoryLimit(exit.outOfMemory)
   // `service ps` shows only the first 30 characters.
   return exit.exitCode === KILLED

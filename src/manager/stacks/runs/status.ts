@@ -6,6 +6,7 @@ import type { RunProgress } from '../../../shared/api-types/routes/runs.ts'
 import { CONDITIONS, findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
+import { formatRestriction } from '../../../shared/causes/restrictions.ts'
 import { parsePolicies } from '../../automation/policy.ts'
 import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -27,8 +28,9 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
   if (stateOf(task) === TaskState.COMPLETE) return { ...toStatus('ended'), exitCode: 0 }
   if (isDead(task)) {
     const cause = findTaskCause(task.status)
-    if (cause?.code === 'exited') return { ...toStatus('ended'), exitCode: cause.exitCode }
-    return toStatus('ended', task.status?.error || 'its node has stopped it')
+    if (cause?.code !== 'exited') return toStatus('ended', task.status?.error || 'its node has stopped it')
+    const note = cause.restriction && formatRestriction(cause.restriction, stackOfTask(task))
+    return { ...toStatus('ended', note), exitCode: cause.exitCode }
   }
   if (stateOf(task) === TaskState.RUNNING) return toStatus('running')
   if (task.desiredState > TaskState.READY) return toStatus('starting')

@@ -3,6 +3,8 @@
  * compared.
  */
 import { EssaimError } from '../../../shared/base/errors.ts'
+import type { RecentSender } from '../../model/steps.ts'
+import { macText, NO_BYTES } from '../addresses.ts'
 import {
   attributeString,
   MessageWriter,
@@ -40,6 +42,10 @@ const NFTA_SET_KEY_LEN = 5
 const NFTA_SET_DATA_LEN = 7
 const NFTA_SET_ELEM_LIST_ELEMENTS = 3
 const NFTA_SET_ELEM_KEY = 1
+const NFTA_SET_ELEM_EXPIRATION = 5
+const NFTA_DATA_VALUE = 1
+const IFNAMSIZ = 16
+const ETH_ALEN = 6
 const NFTA_EXPR_NAME = 1
 const NFTA_EXPR_DATA = 2
 const NFTA_LOOKUP_SET = 1
@@ -133,6 +139,26 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
 
 function elementLines(socket: NetlinkSocket, family: number, table: string, set: string): readonly string[] {
   return readElements(socket, family, table, set).map((element) => `element ${stableName(set)} ${formatHex(element)}`)
+}
+
+/** Reads a set of the type `ifname . ether_addr` that has a timeout. Returns nothing if the set does not exist. */
+export function listSenders(socket: NetlinkSocket, family: number, table: string, set: string): readonly RecentSender[] {
+  try {
+    return readElements(socket, family, table, set).map(parseSender)
+  } catch (thrown) {
+    if (thrown instanceof EssaimError && thrown.facts.errno === 'ENOENT') return []
+    throw thrown
+  }
+}
+
+function parseSender(element: Buffer): RecentSender {
+  const attributes = parseAttributes(element)
+  const key = parseAttributes(attributes.get(NFTA_SET_ELEM_KEY) ?? NO_BYTES).get(NFTA_DATA_VALUE) ?? NO_BYTES
+  return {
+    bridge: key.toString('latin1', 0, key.indexOf(0)),
+    macAddress: macText(key.subarray(IFNAMSIZ, IFNAMSIZ + ETH_ALEN)),
+    expiresInMs: Number(attributes.get(NFTA_SET_ELEM_EXPIRATION)?.readBigUInt64BE(0) ?? 0),
+  }
 }
 
 function readElements(socket: NetlinkSocket, family: number, table: string, set: string): readonly Buffer[] {

@@ -31,7 +31,7 @@ export type CreatedRun = Infer<typeof CreatedRun>
 export const RunProgress = z.object({
   /** At `ready`, call `POST /containers/{id}/attach` with the run's id, and then start it. */
   State: z.enum(['waiting', 'ready', 'starting', 'running', 'ended']),
-  /** What it waits for, or why it has ended without an exit code. */
+  /** What it waits for, or why it has ended without an exit code. With one, what containment has refused it. */
   Message: TEXT,
   /** Only if the command has ended by itself. */
   ExitCode: z.optional(INTEGER),

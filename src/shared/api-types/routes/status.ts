@@ -28,6 +28,7 @@ export const ProblemKind = z.enum([
   'git-drift',
   'builder-missing',
   'not-contained',
+  'port-blocked',
   'route-conflict',
   'proxy',
   'route-invalid',
