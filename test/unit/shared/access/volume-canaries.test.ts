@@ -12,7 +12,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { StartRestoreRequest } from '../../../../proto/gen/backup.ts'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { NodeAvailability, NodeDescription, PointKind, ServiceSpec, StoredUser, type Task } from '../../../../proto/gen/objects.ts'
+import { NodeAvailability, NodeDescription, PointKind, ServiceSpec, StoredUser, type Task, type Volume } from '../../../../proto/gen/objects.ts'
 import { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { AbsentVolume, FoundVolume } from '../../../../proto/gen/volumes.ts'
 import { startRestore } from '../../../../src/manager/backup/restores.ts'
@@ -49,6 +49,8 @@ class World {
   /** The node on which `shop_host` binds a host directory. */
   readonly binderId: string
   readonly entered: Task[] = []
+  /** The volumes as they were after a failed operation. */
+  readonly failed: Volume[] = []
   #count = 0
 
   constructor(team: Team) {
@@ -149,6 +151,7 @@ const ACTIONS = {
     await world.scene.write((view) => {
       for (const { operation } of [...view.list('volume')])
         if (fails && operation) abortOperation(view, operation.id, PROGRAM_OUTPUT, world.scene.cluster.clock.wallMs())
+      if (fails) world.failed.push(...view.list('volume'))
     })
     await world.settle()
     await world.setAvailability(NodeAvailability.ACTIVE)
@@ -182,7 +185,7 @@ function checkInvariants(world: World, seen: Set<string>): void {
     // A real node refuses the host directory for a mount with this label.
     assert.ok(mount?.volume?.labels[OWNER_LABEL], 'mallory has reached the host directory')
   }
-  for (const volume of view.list('volume')) {
+  for (const volume of [...world.failed, ...view.list('volume')]) {
     if (JSON.stringify(volume).includes(PROGRAM_OUTPUT)) seen.add('failed operation')
     assert.ok(!JSON.stringify(toVisible(VIEWER, 'volume', volume)).includes(PROGRAM_OUTPUT))
   }
