@@ -17,6 +17,7 @@ const SIBLINGS = {
     engine: [
       'shared/base',
       'shared/api-types',
+      'shared/causes',
       'shared/dockerfile',
       'shared/causes',
       'shared/eviction',
@@ -105,7 +106,7 @@ const SIBLINGS = {
     dispatcher: ['store', 'rpc', 'acme'],
     logs: ['store', 'dispatcher', 'rpc'],
     ca: ['store', 'rpc'],
-    backup: ['store', 'automation', 'placement', 'raft', 'volumes'],
+    backup: ['store', 'automation', 'task-rules', 'placement', 'raft', 'volumes'],
     // A forecast applies the loops' own decisions to a draft of the store.
     forecast: ['store', 'orchestrator', 'task-rules', 'placement', 'scheduler', 'volumes'],
     machines: ['store', 'forecast', 'placement', 'task-rules', 'raft'],
@@ -135,6 +136,7 @@ const SIBLINGS = {
       'store',
       'acme',
       'automation',
+      'replication/groups.ts',
       'backup',
       'control',
       'history',

@@ -13,7 +13,9 @@ const toKey = ({ bridge, macAddress }: Omit<RecentSender, 'expiresInMs'>): strin
 
 export async function readRefusedConnections(kernel: Kernel, model: Model): Promise<readonly RefusedConnection[]> {
   const containerIds = new Map(
-    model.sandboxes.flatMap((sandbox) => listContainedInterfaces(model, sandbox).map((each) => [toKey(each), sandbox.containerId] as const)),
+    model.sandboxes.flatMap((sandbox) =>
+      listContainedInterfaces(model, sandbox).map((each) => [toKey(each), sandbox.containerId] as const),
+    ),
   )
   if (containerIds.size === 0) return []
   const results = await kernel.run(DESTINATIONS.map((each) => ({ do: 'nft.senders', set: REFUSAL_SETS[each] })))

@@ -149,7 +149,8 @@ for (const stack of ['crun', 'runc']) {
 }
 
 test("a tmpfs volume has the stack's owners, and the node's time zone keeps the host's", async () => {
-  const script = 'echo >/memory/file; cat /etc/localtime >/dev/null; busybox stat -c %u /memory /memory/file /etc/localtime'
+  const script =
+    'echo >/memory/file; cat /etc/localtime >/dev/null; busybox stat -c %u /memory /memory/file /etc/localtime'
   for (const stack of ['crun', 'runc']) assert.equal(await inside(stack, script), '33\n0\n65534')
 })
 
@@ -218,7 +219,10 @@ test('a build that unpacks a file with a high owner fails with the workaround, w
   await run('tar -chf gnu.tar /usr/bin/tar $(ldd /usr/bin/tar | grep -o "/[^ ]*")')
   const deploy = (flags: string): Promise<string> => {
     const dockerfile = `FROM app:1\nADD gnu.tar /\nCOPY package.tar /\nRUN /usr/bin/tar ${flags} -xf package.tar`
-    users.write('npm.yaml', JSON.stringify({ services: { web: { build: { context: '.', dockerfile_inline: dockerfile }, scale: 0 } } }))
+    users.write(
+      'npm.yaml',
+      JSON.stringify({ services: { web: { build: { context: '.', dockerfile_inline: dockerfile }, scale: 0 } } }),
+    )
     return run('essaim stack deploy -c npm.yaml npm')
   }
   await assert.rejects(deploy(''), /containment of npm has refused .* "tar --no-same-owner"/)
@@ -237,7 +241,10 @@ test('a volume on a file system without idmapped mounts fails with the workaroun
   await m1.docker('volume', 'create', 'ram_data')
   await m1.host.run(['mount', '-t', 'ramfs', 'ramfs', join(m1.dataRoot, 'volumes/ram_data/_data')])
   users.write('ram.yaml', "{ services: { web: { image: 'app:1', volumes: ['data:/data'] } }, volumes: { data: {} } }")
-  await assert.rejects(run('essaim stack deploy -c ram.yaml ram'), /contained stack.* idmapped mounts.* "userns_mode: host"/)
+  await assert.rejects(
+    run('essaim stack deploy -c ram.yaml ram'),
+    /contained stack.* idmapped mounts.* "userns_mode: host"/,
+  )
 })
 
 test("a task whose external volume is a folder of the host keeps the host's ids", async () => {

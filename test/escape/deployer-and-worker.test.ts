@@ -45,10 +45,13 @@ function writeStack(keys: object, constraints: readonly string[] = [], volumes: 
 test("a worker's volume enters a service that excludes the worker only with an admin's consent", async () => {
   await w1.docker('volume', 'create', '--driver', 'replicated', 'ci_home')
   await volumeWhere(m1, 'ci_home', () => true)
-  await w1.host.run(['sh', '-c', `echo planted >${await w1.docker('volume', 'inspect', '-f', '{{.Mountpoint}}', 'ci_home')}/script`])
+  await w1.docker('run', '--rm', '--volume', 'ci_home:/home', 'demo:1', 'sh', '-c', 'echo planted >/home/script')
+  await volumeWhere(m1, 'ci_home', ({ InUse }) => !InUse)
   writeStack({ volumes: ['home:/home'] }, [ON_MANAGER], { home: {} })
   await assertRefused('local', 'essaim stack deploy ci', /volume ci_home has data from node w1/)
-  await admin(`docker service create --detach --name ci_plain -l ${STACK}=ci --constraint ${ON_MANAGER} --mount src=ci_home,dst=/home demo:1`)
+  await admin(
+    `docker service create --detach --name ci_plain -l ${STACK}=ci --constraint ${ON_MANAGER} --mount src=ci_home,dst=/home demo:1`,
+  )
   await eventually('the task to say why it waits', async () =>
     (await admin('docker service ps --no-trunc ci_plain')).includes('has data from node w1'),
   )
@@ -67,7 +70,9 @@ test('a worker that a new constraint excludes gets no more data, and keeps its o
   await admin('essaim volume update --opt every=1s ci_home; essaim exec ci_app.1 sh -c "echo >/home/earlier"')
   await eventually('the replica', () => isOnWorker('earlier'))
   assert.match(await deploy([ON_MANAGER]), /volume ci_home loses protection: the constraints exclude w1/)
-  await eventually('the status', async () => /not protected.*w1: excluded/s.test((await users.try('local', 'essaim status')).stdout))
+  await eventually('the status', async () =>
+    /not protected.*w1: excluded/s.test((await users.try('local', 'essaim status')).stdout),
+  )
   await admin('sleep 2; essaim exec ci_app.1 sh -c "echo >/home/later"; sleep 4')
   assert.deepEqual([await isOnWorker('earlier'), await isOnWorker('later')], [true, false])
 })
@@ -77,7 +82,9 @@ test('a plain volume of the same name on another node does not open a host direc
     docker volume create -o type=none -o o=bind -o device=$PWD/host --label ${STACK}=shop shop_host
     docker service create --detach --name shop_reader -l ${STACK}=shop --network shop_default --constraint ${ON_MANAGER} \\
       --no-healthcheck --stop-grace-period 1s --mount src=shop_host,dst=/host demo:1`)
-  await eventually('the task', async () => (await admin('docker service ps shop_reader --format {{.CurrentState}}')).startsWith('Running'))
+  await eventually('the task', async () =>
+    (await admin('docker service ps shop_reader --format {{.CurrentState}}')).startsWith('Running'),
+  )
   await w1.docker('volume', 'create', '--label', `${STACK}=shop`, 'shop_host')
   await volumeWhere(m1, 'shop_host', () => true)
   const run = 'essaim stack run shop reader true'
@@ -115,8 +122,14 @@ test("a deployer's limits hold for the volumes of an image, and for logs", async
 })
 
 test('a grant lists what a removed stack has left under its name', async () => {
-  writeStack({ volumes: ['data:/data'], entrypoint: ['sh', '-c', 'echo private; echo >/data/file; sleep 999'] }, [ON_MANAGER], { data: {} })
-  await admin('essaim stack contain --off old; essaim stack env set old TOKEN=sesame; essaim stack deploy old; essaim stack rm old')
+  writeStack(
+    { volumes: ['data:/data'], entrypoint: ['sh', '-c', 'echo private; echo >/data/file; sleep 999'] },
+    [ON_MANAGER],
+    { data: {} },
+  )
+  await admin(
+    'essaim stack contain --off old; essaim stack env set old TOKEN=sesame; essaim stack deploy old; essaim stack rm old',
+  )
   await eventually('the removal', async () => (await users.try('local', 'essaim volume rm old_data')).status === 0)
   const output = await admin('essaim user update mallory --stack-add old --stack-add unused 2>&1')
   for (const item of ['variables: TOKEN', 'removed volumes: old_data', 'logs: old_app', 'without containment'])

@@ -123,7 +123,8 @@ test('a build and a one-off command of a contained stack reach no more than its 
 
 test('a refused connection is named by the status, and by the failure of a command, a task or a build', async () => {
   const grant = (stack: string, kind = 'node-ports') => new RegExp(`essaim stack grant ${stack} --reach ${kind}`)
-  const outputOf = async (script: string): Promise<string> => (await users.try('local', `${script} 2>&1 </dev/null`)).stdout
+  const outputOf = async (script: string): Promise<string> =>
+    (await users.try('local', `${script} 2>&1 </dev/null`)).stdout
   const connect = (target: string): string => `busybox nc ${target} -e busybox true`
   assert.match(await outputOf('essaim status'), grant('shop'))
   assert.match(await outputOf(`essaim stack run shop web ${connect('fd00:ec2::254 9000')}`), grant('shop', 'metadata'))

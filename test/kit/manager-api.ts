@@ -162,6 +162,7 @@ export class ManagerApi implements AsyncDisposable {
         featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
         ...services,
         networks,
+        findVariableAuthors: async () => new Map(),
         peers: { askAll: async () => [] },
       }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),

@@ -23,7 +23,8 @@ export function historyRoutes(deps: { readonly historyStore: HistoryStore; now()
 function toVisibleEntry(user: StoredUser | undefined, { Quote, ...entry }: HistoryEntry): HistoryEntry {
   const mayRead = user === undefined || hasRole(user, 'admin') || mayDeploy(user, entry.Stack ?? '')
   // The reason of a failed operation may quote a database's upgrade or a restore command.
-  if (!mayRead && entry.Kind === 'volume' && entry.Level === 'error') return { ...entry, Text: entry.Text.replace(/: .*/s, '') }
+  if (!mayRead && entry.Kind === 'volume' && entry.Level === 'error')
+    return { ...entry, Text: entry.Text.replace(/: .*/s, '') }
   return Quote !== undefined && mayRead ? { ...entry, Text: `${entry.Text}: ${Quote}`, Quote } : entry
 }
 

@@ -1,6 +1,12 @@
 /** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/routes/releases.ts`. */
 import type { NetworkSpec, ReleaseService, ServiceSpec } from '../../../proto/gen/objects.ts'
-import { WantedStack, type ReleaseReply, type ReleaseRequest, type ReleaseSelector, type VariablesTarget } from '../../../proto/gen/releases.ts'
+import {
+  WantedStack,
+  type ReleaseReply,
+  type ReleaseRequest,
+  type ReleaseSelector,
+  type VariablesTarget,
+} from '../../../proto/gen/releases.ts'
 import { imagesIn, nameOf } from '../../shared/access/index.ts'
 import { isPlaceholder, usesContexts } from '../../shared/base/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'

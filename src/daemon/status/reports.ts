@@ -11,7 +11,10 @@ import type { ContainerEnds } from './container-ends.ts'
 export interface ReportSources {
   readonly proxy: HttpProxy
   readonly places: Pick<PlaceWatch, 'measure'>
-  readonly engine: Pick<ContainerEngine, 'list' | 'findStrayData' | 'blockedTasks' | 'inspect' | 'events' | 'noticeMemoryKills'>
+  readonly engine: Pick<
+    ContainerEngine,
+    'list' | 'findStrayData' | 'blockedTasks' | 'inspect' | 'events' | 'noticeMemoryKills'
+  >
   /** Returns what is wrong with the parts of this node. */
   faults(): Promise<readonly string[]>
   /** See `NodeReport.lostPoints`. */

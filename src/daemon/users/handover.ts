@@ -25,7 +25,9 @@ export async function describeHandover(
   try {
     return await describeStacks(needs, after, stacks, signal)
   } catch (error) {
-    return [`${nameOf(after)} gets all that exists of ${formatNames(stacks)}, which cannot be listed: ${messageOf(error)}`]
+    return [
+      `${nameOf(after)} gets all that exists of ${formatNames(stacks)}, which cannot be listed: ${messageOf(error)}`,
+    ]
   }
 }
 
@@ -49,10 +51,13 @@ async function describeStacks(
       ? await readReply<readonly string[]>(control.listStackContents({ reference: stack }, signal))
       : []
     const items = [...stored, ...describe('removed volumes', removed.Entries), ...describe('logs', logs.Services)]
-    if (items.length > 0) lines.push(`With the stack ${stack}, ${nameOf(user)} gets:`, ...items.map((item) => `- ${item}`))
+    if (items.length > 0)
+      lines.push(`With the stack ${stack}, ${nameOf(user)} gets:`, ...items.map((item) => `- ${item}`))
   }
   if (removed.SilentNodes.length > 0)
-    lines.push(`Nodes that do not respond may have further logs and removed volumes: ${formatNames(removed.SilentNodes)}`)
+    lines.push(
+      `Nodes that do not respond may have further logs and removed volumes: ${formatNames(removed.SilentNodes)}`,
+    )
   // Nodes and deployers have chosen the names.
   return lines.map((line) => toPlainText(line))
 }

@@ -58,7 +58,15 @@ export function createUsers(
   const listAccounts = (user: StoredUser) => directory.listAccounts(user)
   const describeHandover: UserRouteDeps['describeHandover'] = async (...change) =>
     (await import('./handover.ts')).describeHandover(needs, ...change)
-  const routeDeps = { listAccounts, describeHandover, control, historyStore, settle, address, now: () => clock.wallMs() }
+  const routeDeps = {
+    listAccounts,
+    describeHandover,
+    control,
+    historyStore,
+    settle,
+    address,
+    now: () => clock.wallMs(),
+  }
   return {
     routes: [...keyRoutes({ ...routeDeps, passkeys }), ...userRoutes(routeDeps), ...dashboardRoutes(routeDeps)],
     audit,

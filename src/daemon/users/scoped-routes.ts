@@ -5,7 +5,15 @@
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { judgeRegistry, refusal, toVisibleEvent, findDeployer, inStack, mayDeploy, stackAccountId } from '../../shared/access/index.ts'
+import {
+  judgeRegistry,
+  refusal,
+  toVisibleEvent,
+  findDeployer,
+  inStack,
+  mayDeploy,
+  stackAccountId,
+} from '../../shared/access/index.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { SystemInfo } from '../../shared/api-types/system.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
@@ -117,7 +125,11 @@ export function createUserDeps(
     featureLevel: async (signal) =>
       (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
     findVariableAuthors: (stack, signal) =>
-      findVariableAuthors(parts, createControlClient(connection), { stack: requireOwnStack(user, stack), callerId: user.id, signal }),
+      findVariableAuthors(parts, createControlClient(connection), {
+        stack: requireOwnStack(user, stack),
+        callerId: user.id,
+        signal,
+      }),
     localNetworkName: () => undefined,
     generateName: () => '',
   }

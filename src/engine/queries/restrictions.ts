@@ -16,7 +16,9 @@ const LOG_TIMEOUT_MS = 2_000
 export async function findRestriction(context: EngineContext, container: Container): Promise<Restriction | undefined> {
   try {
     const ofNamespace =
-      container.facts.userNamespace === undefined ? undefined : translateNamespaceError(await readLastOutput(context, container))
+      container.facts.userNamespace === undefined
+        ? undefined
+        : translateNamespaceError(await readLastOutput(context, container))
     if (ofNamespace !== undefined) return ofNamespace
   } catch (error) {
     context.options.logger.warn({ container: container.id, error }, "cannot read a container's last output")
@@ -25,7 +27,10 @@ export async function findRestriction(context: EngineContext, container: Contain
 }
 
 /** Call this before the container's network is released. Never rejects. */
-export async function findRefusedDestination(context: EngineContext, container: Container): Promise<Restriction | undefined> {
+export async function findRefusedDestination(
+  context: EngineContext,
+  container: Container,
+): Promise<Restriction | undefined> {
   if (container.facts.blocked === undefined) return undefined
   return (await listRefusals(context)).find(({ containerId }) => containerId === container.id)?.destination
 }
@@ -55,7 +60,7 @@ async function readLastOutput(context: EngineContext, container: Container): Pro
   const { Type, Config } = container.facts.hostConfig.LogConfig
   if (!planLog(Type, Config ?? {}).readable) return container.hub.tail?.toString() ?? ''
   const options = { stdout: true, stderr: true, follow: false, tail: LOG_LINES }
-  const { batches } = await openLog(context, container, options, AbortSignal.timeout(LOG_TIMEOUT_MS))
+  const { batches } = openLog(context, container, options, AbortSignal.timeout(LOG_TIMEOUT_MS))
   const lines: string[] = []
   for await (const { line } of joinedLines(batches)) lines.push(line.toString('utf8', 0, MAX_LINE_BYTES))
   return lines.join('\n')

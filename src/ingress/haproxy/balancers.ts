@@ -10,10 +10,7 @@ const LOGGED_CHECKS_PER_SECOND = 10
 /** Returns rules that demand a PROXY header, of version 1 or 2, from these addresses. From others, it is a bad request. */
 export function proxyProtocolRules(addresses: readonly string[]): readonly string[] {
   if (addresses.length === 0) return []
-  return [
-    ...addressAcl('sends_proxy', 'src', addresses),
-    'tcp-request connection expect-proxy layer4 if sends_proxy',
-  ]
+  return [...addressAcl('sends_proxy', 'src', addresses), 'tcp-request connection expect-proxy layer4 if sends_proxy']
 }
 
 export function healthBackend(isLeaving: boolean): readonly string[] {

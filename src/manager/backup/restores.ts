@@ -159,7 +159,11 @@ function planRestore(view: ReadView, request: StartRestoreRequest, named: Node |
   if (request.asName !== '') checkNewName(view, request.asName, choices.length)
   if (request.checksCompanions) requireOneMoment(view, choices, request.keep)
   const backups = choices.filter(({ node }) => node === undefined)
-  const placed = choices.map((choice) => ({ ...choice, node: choice.node ?? named ?? chooseNode(view, backups), suppliedBy: findPointSupplier(view, choice) }))
+  const placed = choices.map((choice) => ({
+    ...choice,
+    node: choice.node ?? named ?? chooseNode(view, backups),
+    suppliedBy: findPointSupplier(view, choice),
+  }))
   for (const choice of placed) {
     const { node, labels, isDump } = choice
     const here = placed.filter((other) => other.node.id === node.id)

@@ -105,7 +105,8 @@ const isRestarted = ({ spec }: Service): boolean => spec?.task?.restart?.conditi
 function findVolumeObstacle(view: ReadView, nodeId: string): string {
   for (const { name, operation, replication } of view.byName('volume', volumeKeys.node(nodeId))) {
     if (operation) return `volume ${name} is being moved or restored`
-    if (replication?.copies.some(({ current, excluded }) => !current && !excluded)) return `a copy of volume ${name} is not up to date`
+    if (replication?.copies.some(({ current, excluded }) => !current && !excluded))
+      return `a copy of volume ${name} is not up to date`
   }
   return ''
 }

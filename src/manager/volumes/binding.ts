@@ -26,7 +26,13 @@ import { destinationOf, isHeld, newVolume } from './operations.ts'
 import { findHomeFolder } from './places.ts'
 import { findInheritance } from './renames.ts'
 import { chooseFolderNode, listFolders } from './folders.ts'
-import { adviseOnUntrusted, formatUntrusted, listUntrustedOn, withImpliedAcceptance, type UntrustedVolume } from './provenance.ts'
+import {
+  adviseOnUntrusted,
+  formatUntrusted,
+  listUntrustedOn,
+  withImpliedAcceptance,
+  type UntrustedVolume,
+} from './provenance.ts'
 
 export interface Binding {
   /** The only node that the task may run on; '' for any. */
@@ -51,7 +57,10 @@ export function bindingOf(view: ReadView, task: Placed): Binding {
   const [untrusted] = listUntrustedOn(view, task, binding.nodeId || task.nodeId)
   // With a node, the slot would claim the volume, which would then move.
   if (untrusted !== undefined)
-    return { nodeId: '', waitsFor: `${formatUntrusted(untrusted, serviceNameOf(task))}; ${adviseOnUntrusted(untrusted)}` }
+    return {
+      nodeId: '',
+      waitsFor: `${formatUntrusted(untrusted, serviceNameOf(task))}; ${adviseOnUntrusted(untrusted)}`,
+    }
   const remote = binding.waitsFor === undefined ? findRemoteServer(view, task) : undefined
   return remote ? { nodeId: binding.nodeId, waitsFor: remote.error, cause: remote.cause } : binding
 }

@@ -186,7 +186,9 @@ const isReconnecting = ({ status }: Node): boolean =>
 
 /** Viewers read this text, so it does not quote the failure. */
 function recentFailure({ volumes }: VolumeGroup, node: Node, nowMs: number): string | undefined {
-  const failed = volumes.find(({ failures }) => failures.some(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS))
+  const failed = volumes.find(({ failures }) =>
+    failures.some(({ nodeId, atMs, cancelled }) => nodeId === node.id && !cancelled && nowMs - atMs < RETRY_AFTER_MS),
+  )
   return failed && `the last attempt has failed, see "essaim history ${failed.name}"`
 }
 

@@ -14,7 +14,6 @@ import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { volumeKeys, type Store, type WriteView } from '../store/index.ts'
-import { repositoryOf } from '../backup/coverage.ts'
 import { bindingOf, setClaim } from './binding.ts'
 import { createDatabaseHandlers } from './database-calls.ts'
 import { traitsOf } from './drivers.ts'
@@ -201,7 +200,7 @@ export function writeAbsent(
 /** The volume's backups remember its nodes. A restore then knows which of them can have the removed data. */
 function writeRemoval(view: WriteView, { id, origin }: Volume): void {
   view.remove('volume', id)
-  const repository = view.get('backupRepository', repositoryOf(id))
+  const repository = [...view.list('backupRepository')].find(({ volume }) => volume?.id === id)
   if (repository?.volume !== undefined && origin !== undefined)
     view.update('backupRepository', { ...repository, volume: { ...repository.volume, origin } })
 }

@@ -80,7 +80,9 @@ const executors: Executors = {
   nft: (spaces, step) => spaces.changeRules(step.ns, step.changes, step.whole === true, step.owned === true),
   'nft.describe': (spaces, step) => spaces.describeRules(step.ns, step.family, step.table),
   'nft.senders': (spaces, { set }) =>
-    [FAMILY_NUMBERS.ip, FAMILY_NUMBERS.ip6].flatMap((family) => listSenders(spaces.netfilter(HOST_NAMESPACE), family, TABLE, set)),
+    [FAMILY_NUMBERS.ip, FAMILY_NUMBERS.ip6].flatMap((family) =>
+      listSenders(spaces.netfilter(HOST_NAMESPACE), family, TABLE, set),
+    ),
   'firewall.open': (spaces, step) =>
     openForward(
       spaces.tablesThatDropForwarded(HOST_NAMESPACE).filter((name) => name !== `ip ${TABLE}`),

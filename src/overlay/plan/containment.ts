@@ -31,7 +31,10 @@ export function containmentRulesInput(model: Model, family: Family): Containment
 }
 
 /** Interfaces that are on no bridge, such as those of macvlan, do not lead through the host. */
-export function listContainedInterfaces(model: Model, { blocked, endpoints }: SandboxRecord): readonly ContainedInterface[] {
+export function listContainedInterfaces(
+  model: Model,
+  { blocked, endpoints }: SandboxRecord,
+): readonly ContainedInterface[] {
   if (blocked === undefined) return []
   return endpoints.flatMap(({ networkId, hostInterface, macAddress }) => {
     const network = hostInterface === '' ? undefined : findNetwork(model, networkId)

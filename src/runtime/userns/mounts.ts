@@ -78,7 +78,10 @@ export class MappedFolders implements Disposable {
       mountWithOwners(source, target, this.#namespaceFd)
     } catch (cause) {
       removeMountPoint(target)
-      throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, { cause, hint: IDMAP_ADVICE })
+      throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, {
+        cause,
+        hint: IDMAP_ADVICE,
+      })
     }
     this.#mounts.push({ source, device: stats.dev, target })
     return target

@@ -34,7 +34,10 @@ export function withRestriction(text: string, { restriction, stack = '' }: Restr
 }
 
 /** Returns no facts for values that this build does not know. A node has reported them. */
-export function parseRestriction(facts: { readonly restriction?: unknown; readonly stack?: unknown }): RestrictionFacts {
+export function parseRestriction(facts: {
+  readonly restriction?: unknown
+  readonly stack?: unknown
+}): RestrictionFacts {
   const restriction = RESTRICTIONS.find((known) => known === facts.restriction)
   const { stack } = facts
   return restriction && typeof stack === 'string' && /^[\w.-]{1,255}$/.test(stack) ? { restriction, stack } : {}

@@ -31,13 +31,13 @@ export type EvictionReason = (typeof EVICTION_REASONS)[number]
 
 export type TaskCause =
   | { readonly code: (typeof PLAIN_CODES)[number] }
-  | ({ readonly code: 'exited'; readonly exitCode: number } & RestrictionFacts)
+  | ({ readonly code: 'exited'; readonly exitCode: number } & Readonly<RestrictionFacts>)
   | { readonly code: 'node-down' | 'node-out-of-memory'; readonly exitCode: number }
   | { readonly code: 'out-of-memory'; readonly exitCode: number; readonly limitBytes: number }
   /** Its node has killed it, because memory ran out. It has no `reason` if the kernel chose it, and it was not to blame. */
   | { readonly code: 'evicted'; readonly usedBytes: number; readonly reason?: EvictionReason }
   /** `lackedMemory`: the kernel had killed one of its processes. */
-  | ({ readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean } & RestrictionFacts)
+  | ({ readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean } & Readonly<RestrictionFacts>)
   /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
   | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
 

@@ -42,7 +42,10 @@ export function formatTaskError({ error, cause }: TaskError): string {
   switch (cause.code) {
     case 'exited': {
       const meaning = EXIT_MEANINGS[cause.exitCode]
-      return withRestriction(`it exited with status ${cause.exitCode}${meaning === undefined ? '' : ` (${meaning})`}`, cause)
+      return withRestriction(
+        `it exited with status ${cause.exitCode}${meaning === undefined ? '' : ` (${meaning})`}`,
+        cause,
+      )
     }
     case 'unhealthy':
       return withRestriction(`its health check failed${formatKill(cause)}`, cause)

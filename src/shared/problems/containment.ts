@@ -5,12 +5,18 @@ import type { StatusFacts } from './facts.ts'
 import { createFinding, toNodeSubject, toServiceSubject, type ProblemFinding } from './finding.ts'
 
 export function findContainmentProblems(facts: StatusFacts): readonly ProblemFinding[] {
-  return [...findNodeProblems(facts), ...(facts.exposedServices ?? []).map(toServiceProblem), ...findBlockedServices(facts)]
+  return [
+    ...findNodeProblems(facts),
+    ...(facts.exposedServices ?? []).map(toServiceProblem),
+    ...findBlockedServices(facts),
+  ]
 }
 
 /** A node can report only its own tasks. */
 function findBlockedServices({ reports, services }: StatusFacts): readonly ProblemFinding[] {
-  const blocked = new Set(reports.flatMap(({ nodeId, blockedTaskIds }) => blockedTaskIds.map((id) => `${nodeId} ${id}`)))
+  const blocked = new Set(
+    reports.flatMap(({ nodeId, blockedTaskIds }) => blockedTaskIds.map((id) => `${nodeId} ${id}`)),
+  )
   if (blocked.size === 0) return []
   return services
     .filter(({ slots }) => slots.flat().some(({ nodeId, id }) => blocked.has(`${nodeId} ${id}`)))

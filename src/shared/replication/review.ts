@@ -227,6 +227,7 @@ function explainCopies(group: Group, sighting: Sighting, copies: readonly Volume
       const isDown = group.nodes.get(nodeId)?.downForMs !== undefined
       return `${nameNode(group, nodeId)}: ${isDown ? 'down' : sighting.copies.get(nodeId)?.problem || 'copying'}`
     })
-  if (listReceivers({ copies }).length + 1 < wanted) reasons.push('no other active node has btrfs and meets the constraints')
+  if (listReceivers({ copies }).length + 1 < wanted)
+    reasons.push('no other active node has btrfs and meets the constraints')
   return `${current.length + 1} of ${wanted} copies (${reasons.join('; ')})`
 }

@@ -73,7 +73,10 @@ export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<No
     const message = `the last command in the build's log exited with status ${String(exitCode)}`
     const cause = `the build may have exceeded its ${formatMebibytes(order.limits.memoryBytes)} of memory`
     const refused = parseRestriction({ ...error.facts, stack: order.stack })
-    throw failedPrecondition('command-failed', exitCode === KILLED ? `${message}; ${cause}` : withRestriction(message, refused))
+    throw failedPrecondition(
+      'command-failed',
+      exitCode === KILLED ? `${message}; ${cause}` : withRestriction(message, refused),
+    )
   }
 }
 

@@ -101,7 +101,8 @@ function exitText(exit: Exit): string {
   if (exit.cause?.code === 'evicted') return formatEviction(exit.cause)
   if (exit.exitCode === 0 && exit.error !== '') return withRestriction(`task: ${exit.error}`, exit.refused ?? {})
   const status = `task: non-zero exit (${exit.exitCode})`
-  if (exit.outOfMemory === undefined) return withRestriction(exit.error === '' ? status : `${status}: ${exit.error}`, exit.refused ?? {})
+  if (exit.outOfMemory === undefined)
+    return withRestriction(exit.error === '' ? status : `${status}: ${exit.error}`, exit.refused ?? {})
   const reason = exit.error || formatMemoryLimit(exit.outOfMemory)
   // `service ps` shows only the first 30 characters.
   return exit.exitCode === KILLED

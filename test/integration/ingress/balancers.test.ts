@@ -88,9 +88,13 @@ test('only an IPv4-mapped address matches an IPv4 range, in every kind of rule',
   const visitor = '192.0.2.66'
   for (const range of ['10.9.9.9', '10.1.2.3/8']) {
     await check(allow(range), proxy, (client) => sendFrom(client, visitor))
-    await check({ 'routers.app.rule': `Host(\`app.test\`) && ClientIP(\`${range}\`)` }, proxy, (client) => sendFrom(client, visitor))
+    await check({ 'routers.app.rule': `Host(\`app.test\`) && ClientIP(\`${range}\`)` }, proxy, (client) =>
+      sendFrom(client, visitor),
+    )
     await check(allow(visitor), range, (client) => sendFrom(client, visitor))
     await check({ ...allow(range), [`${strategy}.depth`]: '1' }, proxy, (client) => sendFrom(proxy, client))
-    await check({ ...allow(visitor), [`${strategy}.excludedips`]: range }, proxy, (client) => sendFrom(proxy, `${visitor}, ${client}`))
+    await check({ ...allow(visitor), [`${strategy}.excludedips`]: range }, proxy, (client) =>
+      sendFrom(proxy, `${visitor}, ${client}`),
+    )
   }
 })

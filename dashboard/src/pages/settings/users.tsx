@@ -90,7 +90,13 @@ function AllUsers() {
   const empty = <Empty title="No users yet">Add one for each colleague and CI job.</Empty>
   return (
     <Section title="Users" summary="Who may see and change what." actions={add}>
-      {saved?.Handover && <Notice tone="warning">{saved.Handover.map((line) => <div>{line}</div>)}</Notice>}
+      {saved?.Handover && (
+        <Notice tone="warning">
+          {saved.Handover.map((line) => (
+            <div>{line}</div>
+          ))}
+        </Notice>
+      )}
       {isOn === false ? (
         off
       ) : (

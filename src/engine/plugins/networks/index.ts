@@ -59,6 +59,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     network: plane.network.bind(plane),
     sandbox: plane.sandbox.bind(plane),
     sandboxes: plane.sandboxes.bind(plane),
+    refusedConnections: plane.refusedConnections.bind(plane),
     dial: plane.dial.bind(plane),
     adoptLink: plane.adoptLink.bind(plane),
     setPassages: plane.setPassages.bind(plane),

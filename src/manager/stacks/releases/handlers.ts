@@ -282,7 +282,8 @@ function isRepetition(view: ReadView, stack: string, planned: PlannedRelease): b
   const { steps, shown, commit, content, preparations } = planned
   const [newest] = listReleases(view, stack)
   if (newest?.state !== ReleaseState.COMPLETE || newest.commit !== commit) return false
-  const hasWork = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + preparations.length > 0
+  const hasWork =
+    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + preparations.length > 0
   return !hasWork && isDeepStrictEqual(contentOf(view, newest).sources, content.sources)
 }
 

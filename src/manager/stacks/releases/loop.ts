@@ -257,7 +257,15 @@ export class ReleaseLoop extends RoundLoop {
       )
       read.text = (read.text + added.join('')).slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
     }
-    const options = { follow: false, stdout: true, stderr: true, tail: LOG_LINES, sinceMs: 0, untilMs: 0, namesRestriction: true }
+    const options = {
+      follow: false,
+      stdout: true,
+      stderr: true,
+      tail: LOG_LINES,
+      sinceMs: 0,
+      untilMs: 0,
+      namesRestriction: true,
+    }
     const reading = this.#components.logs.logs({ serviceIds: [], taskIds: [taskId], options }, { write }, { signal })
     await whenSettled(untilAborted(reading, signal))
     return read.isWhole || read.text !== '' ? read.text : undefined

@@ -3,7 +3,17 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
-import { ADMIN, inStack, judgeEntry, judgeOneOff, judgeSize, requireEntryRights, withConstraintOf, type Deployer, claimOneOff } from '../../../shared/access/index.ts'
+import {
+  ADMIN,
+  inStack,
+  judgeEntry,
+  judgeOneOff,
+  judgeSize,
+  requireEntryRights,
+  withConstraintOf,
+  type Deployer,
+  claimOneOff,
+} from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { requireLevel, RUNS_LEVEL } from '../../../shared/base/feature-level.ts'

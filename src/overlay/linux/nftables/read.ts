@@ -142,7 +142,12 @@ function elementLines(socket: NetlinkSocket, family: number, table: string, set:
 }
 
 /** Reads a set of the type `ifname . ether_addr` that has a timeout. Returns nothing if the set does not exist. */
-export function listSenders(socket: NetlinkSocket, family: number, table: string, set: string): readonly RecentSender[] {
+export function listSenders(
+  socket: NetlinkSocket,
+  family: number,
+  table: string,
+  set: string,
+): readonly RecentSender[] {
   try {
     return readElements(socket, family, table, set).map(parseSender)
   } catch (thrown) {

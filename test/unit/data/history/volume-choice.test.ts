@@ -43,8 +43,16 @@ const CASES: readonly (readonly [string, Case, string])[] = [
     'history-incomplete',
   ],
   ['prefers a removed volume to its backup', { volumes: [], items: [item(2, REMOVED), ...BACKUPS] }, '2'],
-  ['does not prefer an invented removed volume to the backup', { volumes: [], items: [item(2, REMOVED, invented), ...BACKUPS] }, 'point-ambiguous'],
-  ['does not prefer the point of an invented volume to the backup', { volumes: [invented], items: [item(2, PERIODIC, invented), ...BACKUPS] }, 'point-ambiguous'],
+  [
+    'does not prefer an invented removed volume to the backup',
+    { volumes: [], items: [item(2, REMOVED, invented), ...BACKUPS] },
+    'point-ambiguous',
+  ],
+  [
+    'does not prefer the point of an invented volume to the backup',
+    { volumes: [invented], items: [item(2, PERIODIC, invented), ...BACKUPS] },
+    'point-ambiguous',
+  ],
   ['ignores another silent node', { items: [item(1)], silent: [node('c')] }, '1'],
   ['takes the removed predecessor of a volume', { items: [item(1, REMOVED, earlier)] }, '1'],
   [

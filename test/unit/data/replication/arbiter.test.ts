@@ -4,7 +4,13 @@ import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
 import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
 import { nameNode } from '../../../../src/shared/replication/group.ts'
-import { Arbiter, listReceivers, parseOptions, type NodeSummary, type Review } from '../../../../src/shared/replication/index.ts'
+import {
+  Arbiter,
+  listReceivers,
+  parseOptions,
+  type NodeSummary,
+  type Review,
+} from '../../../../src/shared/replication/index.ts'
 
 /** A volume on node a, in a cluster with the nodes a to d. */
 class Scene {

@@ -208,7 +208,7 @@ test("the plan says once why a service keeps the host's ids, and a deployer can 
   assert.deepEqual((await scene.plan(withSettings({ privileged: true }))).Warnings, [])
 })
 
-test("only a read-only time zone and a real tmpfs do not count as a use of the host", async () => {
+test('only a read-only time zone and a real tmpfs do not count as a use of the host', async () => {
   const { scene } = await Team.start()
   const bind = (source: string, readOnly = true) => ({ type: MountType.BIND, source, target: '/zone', readOnly })
   const tmpfs = (o: string) => ({ ...VOLUME, volume: { driverOptions: { type: 'tmpfs', device: '/etc', o } } })

@@ -59,10 +59,9 @@ const action = fc.oneof(
     arbitrary: fc.record({
       kind: kind('deploy template'),
       member: fc.constant<Member>('mallory'),
-      web: fc.constantFrom<object>(
-        ...PRIVATE_IMAGES.map((ending) => ({ image: `app:1\${KEY:+${ending}}` })),
-        { logging: { driver: 'json-file', options: { 'max-size': '${KEY:+-}1' } } },
-      ),
+      web: fc.constantFrom<object>(...PRIVATE_IMAGES.map((ending) => ({ image: `app:1\${KEY:+${ending}}` })), {
+        logging: { driver: 'json-file', options: { 'max-size': '${KEY:+-}1' } },
+      }),
     }),
   },
   { weight: 3, arbitrary: fc.record({ kind: kind('env apply'), member }) },
@@ -152,7 +151,11 @@ async function perform(team: Team, step: Action): Promise<unknown> {
       return team.createSecret(user, step.name, { [STACK_LABEL]: 'shop', 'essaim.stack.file': step.label })
     case 'deploy template':
       if (scene.view.get('stackVariables', 'shop')?.values['KEY']) await team.setVariables('admin', {}, ['KEY'])
-      return release(team, user, toComposeDeployment(team, { services: { web: { ...step.web, command: ['mallory'] } } }))
+      return release(
+        team,
+        user,
+        toComposeDeployment(team, { services: { web: { ...step.web, command: ['mallory'] } } }),
+      )
     case 'env apply':
       await team.setVariables(user, { KEY: 'new' })
       return release(team, user, await toApply(team))

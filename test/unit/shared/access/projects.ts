@@ -64,6 +64,9 @@ export async function toApply({ scene }: Team, ...confirmed: readonly string[]):
   const { request } = toApplication('shop', Settings, { ...NOTHING_RUNS, specs, networks })
   const changed = wantedStackFromJson('shop', SentRelease.parse(JSON.parse(JSON.stringify(request))), 50)
   const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
-  return { ...APPLY, confirmed, target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } } }
+  return {
+    ...APPLY,
+    confirmed,
+    target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } },
+  }
 }
-

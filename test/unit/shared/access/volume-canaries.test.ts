@@ -12,7 +12,15 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { StartRestoreRequest } from '../../../../proto/gen/backup.ts'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { NodeAvailability, NodeDescription, PointKind, ServiceSpec, StoredUser, type Task, type Volume } from '../../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  NodeDescription,
+  PointKind,
+  ServiceSpec,
+  StoredUser,
+  type Task,
+  type Volume,
+} from '../../../../proto/gen/objects.ts'
 import { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { AbsentVolume, FoundVolume } from '../../../../proto/gen/volumes.ts'
 import { startRestore } from '../../../../src/manager/backup/restores.ts'
@@ -38,7 +46,10 @@ class BtrfsWorker extends SimWorker {
   override boot() {
     const base = super.boot()
     const facts = { featureLevel: FEATURE_LEVEL, engine: { plugins: [{ type: 'Volume', name: 'replicated' }] } }
-    return { ...base, describeNode: async () => NodeDescription.fromPartial({ ...(await base.describeNode()), ...facts }) }
+    return {
+      ...base,
+      describeNode: async () => NodeDescription.fromPartial({ ...(await base.describeNode()), ...facts }),
+    }
   }
 }
 
@@ -118,7 +129,11 @@ const ACTIONS = {
   async 'replace the volume'(world, isReplicated) {
     await world.scene.write((view) => {
       for (const { id: volumeId, secretHash } of view.byName('volume', 'vault_home'))
-        writeAbsent(view, view.get('node', world.hostileId)!, AbsentVolume.create({ volumeId, secretHash, removed: true }))
+        writeAbsent(
+          view,
+          view.get('node', world.hostileId)!,
+          AbsentVolume.create({ volumeId, secretHash, removed: true }),
+        )
     })
     await world.plant('vault_home', isReplicated ? 'replicated' : 'local')
   },
@@ -143,7 +158,8 @@ const ACTIONS = {
     await world.scene.begin({ name: 'vault', services: { first: { replicas: 'job' }, ...Object.fromEntries(delayed) } })
     await world.plant('vault_home', 'replicated')
   },
-  'mount it in another stack': ({ scene }) => scene.begin({ name: 'other', services: { app: { uploads: ['vault_home'] } } }),
+  'mount it in another stack': ({ scene }) =>
+    scene.begin({ name: 'other', services: { app: { uploads: ['vault_home'] } } }),
   'stack rm': ({ scene }) => scene.remove(...scene.names('service').filter((name) => name.startsWith('vault_'))),
   async drain(world, fails) {
     await world.setAvailability(NodeAvailability.DRAIN)
@@ -218,9 +234,13 @@ test('neither a worker nor a deployer gains anything by the name of a volume, in
   const examples = KNOWN_ATTACKS.flatMap((actions) =>
     [true, false].map((variant): [Step[]] => [actions.map((action) => [action, variant])]),
   )
-  await fc.assert(property, SEED === undefined ? { numRuns: 30, seed: 1, examples } : { numRuns: 300, seed: Number(SEED) })
+  await fc.assert(
+    property,
+    SEED === undefined ? { numRuns: 30, seed: 1, examples } : { numRuns: 300, seed: Number(SEED) },
+  )
   // A cluster that refused everything would pass too.
-  for (const outcome of ['agent runs', 'not-confirmed', 'not-granted', 'failed operation']) assert.ok(seen.has(outcome), outcome)
+  for (const outcome of ['agent runs', 'not-confirmed', 'not-granted', 'failed operation'])
+    assert.ok(seen.has(outcome), outcome)
 })
 
 test("an admin's consent lets a worker's volume into a service that excludes it, and a deployer cannot give it", async () => {
@@ -228,14 +248,20 @@ test("an admin's consent lets a worker's volume into a service that excludes it,
   const { scene, team } = world
   for (const name of ['vault_home', 'shop_home']) await world.plant(name, 'replicated')
   const { Questions } = await scene.plan(world.toVault(false))
-  assert.deepEqual(Questions.map(({ ID }) => ID), ['trust-node:vault_home'])
+  assert.deepEqual(
+    Questions.map(({ ID }) => ID),
+    ['trust-node:vault_home'],
+  )
   await scene.begin({ ...toRequest(world.toVault(false)), confirmed: ['trust-node:vault_home'] })
   await world.settle()
   assert.ok(world.hasPlantedData())
   assert.deepEqual((await scene.plan(world.toVault(false))).Questions, [])
 
   const shop = { services: { web: { uploads: ['shop_home'], constraint: `node.id!=${world.hostileId}` } } }
-  await assert.rejects(team.as('ann', () => scene.plan(shop)), { code: 'untrusted-volume' })
+  await assert.rejects(
+    team.as('ann', () => scene.plan(shop)),
+    { code: 'untrusted-volume' },
+  )
   await scene.ask(ControlService.moveVolume, { reference: 'shop_home', node: world.binderId, cancel: false })
   await world.settle()
   assert.deepEqual((await team.as('ann', () => scene.plan(shop))).Questions, [])

@@ -300,7 +300,13 @@ test('a job runs with its new values before its service, but not by itself after
 })
 
 test("a deployer's settings get neither more rights by themselves, nor those of the admin who applies them", async () => {
-  const traps = [{ image: `app:1\${TRAP:+@sha256:${'b'.repeat(64)}}` }, { image: 'app:1${TRAP:+-private}' }, { image: '${TRAP:+private/}app:1' }, { cap_add: ['${TRAP:-CHOWN}'] }, { ports: ['${TRAP:+22:}80'] }]
+  const traps = [
+    { image: `app:1\${TRAP:+@sha256:${'b'.repeat(64)}}` },
+    { image: 'app:1${TRAP:+-private}' },
+    { image: '${TRAP:+private/}app:1' },
+    { cap_add: ['${TRAP:-CHOWN}'] },
+    { ports: ['${TRAP:+22:}80'] },
+  ]
   for (const web of traps) {
     const team = await Team.start()
     const { Variables } = convert(team, { services: { web } }).request
