@@ -20,7 +20,7 @@ export function historyRoutes(deps: { readonly historyStore: HistoryStore; now()
   ]
 }
 
-function toVisibleEntry(user: StoredUser | undefined, { Quote, ...entry }: HistoryEntry): HistoryEntry {
+export function toVisibleEntry(user: StoredUser | undefined, { Quote, ...entry }: HistoryEntry): HistoryEntry {
   const mayRead = user === undefined || hasRole(user, 'admin') || mayDeploy(user, entry.Stack ?? '')
   // The reason of a failed operation may quote a database's upgrade or a restore command.
   if (!mayRead && entry.Kind === 'volume' && entry.Level === 'error')

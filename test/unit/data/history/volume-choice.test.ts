@@ -21,7 +21,7 @@ const item = (timeMs: number, kind: PointKind = PERIODIC, of: Volume = db, on = 
 const BACKUPS = toBackupItems(
   BackupRepository.create({ volume: db, backups: [{ snapshotId: '1', timeMs: 1, origin: db.origin }] }),
 )
-const invented = volume('db@c', {}, { origin: { nodeIds: ['c'] } })
+const invented = volume('db@c', {}, { id: 'invented', origin: { nodeIds: ['c'] } })
 
 type Case = Partial<Catalog> & { readonly reference?: string; readonly id?: string; readonly atMs?: number }
 

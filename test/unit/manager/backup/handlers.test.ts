@@ -225,7 +225,12 @@ test('a dump needs a running task, but the files of a service without tasks are 
   await store.update((view) => view.create('task', task))
   assert.deepEqual(await source(), ['', 'no task of db runs that could make the dump'])
   const { status } = Task.fromPartial({ status: { state: TaskState.RUNNING, container: { containerId: 'c' } } })
-  await store.update((view) => view.update('task', { ...view.get('task', 't')!, status }))
+  const old = service('db', [named('v'), named('host')]).spec?.task
+  await store.update((view) => view.update('task', { ...view.get('task', 't')!, status, spec: old }))
+  // The author of the command may not be allowed what the older task mounts.
+  assert.deepEqual(await source(), ['', 'no task of db runs that could make the dump'])
+  const spec = service('db', [named('v')]).spec?.task
+  await store.update((view) => view.update('task', { ...view.get('task', 't')!, spec }))
   assert.deepEqual(await source(), ['dump', ''])
 })
 
