@@ -17,7 +17,6 @@ const SIBLINGS = {
     engine: [
       'shared/base',
       'shared/api-types',
-      'shared/causes',
       'shared/dockerfile',
       'shared/causes',
       'shared/eviction',

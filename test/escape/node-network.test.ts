@@ -158,6 +158,9 @@ test('a release that fails for server errors names the refused connection of its
   )
   assert.match(stdout, /server error/)
   assert.match(stdout, /essaim stack grant shop --reach node-ports/)
+  await eventually('the failed task to stop', async () =>
+    /^\w+$/.test(await cluster.host('w1').docker('ps', '--quiet', '--filter', 'name=shop_web')),
+  )
 })
 
 test("a deployer's ADD reaches neither a node nor a metadata service at its public address", async () => {

@@ -96,6 +96,12 @@ export interface RouteParts {
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
   readonly control: ControlClient
+  /** See `ReleaseRouteDeps`. `callerId` is '' for an admin. */
+  findVariableAuthors(request: {
+    readonly stack: string
+    readonly callerId: string
+    readonly signal: AbortSignal
+  }): ReturnType<ReleaseRouteDeps['findVariableAuthors']>
   readonly peers: Peers & HttpPeers
   readonly clusterLogs: () => Promise<ClusterLogs>
   /** Returns the warnings of the node's features. */
@@ -167,8 +173,7 @@ export function createAdminDeps(
         ? { spec, warnings: [] }
         : pinImages(ctx, { control, resolveImage: resolver.resolve, hasPulled: resolver.hasPulled }, spec, current),
     featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
-    findVariableAuthors: async (stack, signal) =>
-      (await import('../users/scoped-routes.ts')).findVariableAuthors(parts, control, { stack, callerId: '', signal }),
+    findVariableAuthors: (stack, signal) => parts.findVariableAuthors({ stack, callerId: '', signal }),
     localNetworkName: (reference) => localNetwork(plane, reference),
     generateName: () => madeUpName(systemRandom, 0),
   }

@@ -16,7 +16,7 @@ import { openListeners, type ApiListeners } from './listeners.ts'
 
 interface ApiNeeds extends Omit<
   RouteParts,
-  keyof MachineFacts | 'configuration' | 'clock' | 'remote' | 'recordAction' | 'warnings'
+  keyof MachineFacts | 'configuration' | 'clock' | 'remote' | 'recordAction' | 'warnings' | 'findVariableAuthors'
 > {
   readonly machine: MachineFacts
   /** Their routes and warnings are added to those of the engine and the swarm. */
@@ -63,7 +63,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
 
 function toRouteParts(basics: Basics, needs: ApiNeeds, warnings: RouteParts['warnings']): RouteParts {
   const { machine, control, metrics, peers, swarm } = needs
-  return {
+  const parts: RouteParts = {
     ...needs,
     ...machine,
     clock: basics.clock,
@@ -75,6 +75,9 @@ function toRouteParts(basics: Basics, needs: ApiNeeds, warnings: RouteParts['war
       isManager: () => swarm.status().manager,
     }),
     recordAction: (action, seconds) => metrics.recordAction(action, seconds),
+    findVariableAuthors: async (request) =>
+      (await import('../users/scoped-routes.ts')).findVariableAuthors(parts, control, request),
     warnings,
   }
+  return parts
 }

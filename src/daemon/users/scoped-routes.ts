@@ -124,20 +124,13 @@ export function createUserDeps(
     pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
     featureLevel: async (signal) =>
       (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
-    findVariableAuthors: (stack, signal) =>
-      findVariableAuthors(parts, createControlClient(connection), {
-        stack: requireOwnStack(user, stack),
-        callerId: user.id,
-        signal,
-      }),
+    async findVariableAuthors(stack, signal) {
+      if (!mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
+      return await parts.findVariableAuthors({ stack, callerId: user.id, signal })
+    },
     localNetworkName: () => undefined,
     generateName: () => '',
   }
-}
-
-function requireOwnStack(user: StoredUser, stack: string): string {
-  if (!mayDeploy(user, stack)) throw refusal(user, '', `change the stack ${stack}`, ['Stacks', stack])
-  return stack
 }
 
 /**

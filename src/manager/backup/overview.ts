@@ -1,6 +1,14 @@
 /** Computes what is backed up when. Pure. */
 import { BackupItem, VolumeSource, type BackupOverview } from '../../../proto/gen/backup.ts'
-import { BackupRepository, BackupSettings, NodeState, TaskState, type Volume, type Service, type Task } from '../../../proto/gen/objects.ts'
+import {
+  BackupRepository,
+  BackupSettings,
+  NodeState,
+  TaskState,
+  type Volume,
+  type Service,
+  type Task,
+} from '../../../proto/gen/objects.ts'
 import { createdDateOf, isInFuture, toWaitStart } from '../../shared/base/dates.ts'
 import { formatStrayData } from '../../shared/base/volume-notices.ts'
 import { findBackupProblems, formatProblem, type BackupFacts } from '../../shared/problems/index.ts'

@@ -1,5 +1,12 @@
 /** Finds the groups of replicated volumes in the store. */
-import { NodeAvailability, TaskState, type Node, type Task, type Volume, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  TaskState,
+  type Node,
+  type Task,
+  type Volume,
+  type ServiceSpec,
+} from '../../../proto/gen/objects.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import { hasPlugin } from '../../shared/base/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'

@@ -37,7 +37,11 @@ export type TaskCause =
   /** Its node has killed it, because memory ran out. It has no `reason` if the kernel chose it, and it was not to blame. */
   | { readonly code: 'evicted'; readonly usedBytes: number; readonly reason?: EvictionReason }
   /** `lackedMemory`: the kernel had killed one of its processes. */
-  | ({ readonly code: 'unhealthy'; readonly exitCode: number; readonly lackedMemory: boolean } & Readonly<RestrictionFacts>)
+  | ({
+      readonly code: 'unhealthy'
+      readonly exitCode: number
+      readonly lackedMemory: boolean
+    } & Readonly<RestrictionFacts>)
   /** `service` is that of the holder; '' if it has none, or an older node has not named it. */
   | { readonly code: 'database-in-use'; readonly holder: DatabaseHolder; readonly service: string }
 

@@ -76,7 +76,8 @@ export function decide(group: Group, sightings: readonly Sighting[], recoveredAt
   const isLost = ({ owner, record, silentForMs }: Sighting): boolean =>
     silentForMs >= group.options.waitMs || (owner === undefined && record.revoked) || (isForced(record) && isDown)
   if (sightings.some(isLost)) return decideWithoutOwner(group, sightings)
-  if (sightings.some(({ owner }) => owner === undefined)) return { records: sightings.map(({ record }) => withExclusions(group, record)) }
+  if (sightings.some(({ owner }) => owner === undefined))
+    return { records: sightings.map(({ record }) => withExclusions(group, record)) }
   const successor = findSuccessorOfFailedDisk(group, sightings)
   if (successor !== undefined) return decideTakeover(group, sightings, successor)
   const nodeIds = placeCopies(group, sightings)

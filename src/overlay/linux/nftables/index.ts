@@ -10,7 +10,14 @@ import { errorName } from '../libc.ts'
 import type { NetlinkSocket } from '../netlink.ts'
 import { encodeTransaction, expectGeneration, WHOLE_BATCH, type Transaction } from './transaction.ts'
 
-export { describeTable, FAMILY_NUMBERS, listSenders, readSetKeys, rulesGeneration, tablesThatDropForwarded } from './read.ts'
+export {
+  describeTable,
+  FAMILY_NUMBERS,
+  listSenders,
+  readSetKeys,
+  rulesGeneration,
+  tablesThatDropForwarded,
+} from './read.ts'
 
 /** The kernel's error when the rules have another generation than expected. */
 const ERESTART = 85

@@ -218,7 +218,8 @@ test("a deployer that leaves out the options of an admin's volume gets the label
     return runtime?.$case === 'container' ? runtime.value.mounts[0]?.volume?.labels['essaim.owner'] : 'no container'
   }
   assert.equal(ownerAfter(mounting({ DriverConfig: { Options: { type: 'none', o: 'bind', device: '/' } } })), 'shop')
-  assert.equal(ownerAfter(mounting({})), undefined)
+  // A plain volume on one node says nothing about that name on another.
+  assert.equal(ownerAfter(mounting({})), 'shop')
   // The admin has given the options to `volume create`, so no node reports this volume.
   assert.equal(ownerAfter(mounting({}), []), 'shop')
   assert.equal(ownerAfter(mounting({}), [{ ...reported('shop_root'), secretHash: '' }]), 'shop')
