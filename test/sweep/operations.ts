@@ -31,9 +31,8 @@ const WRITE_PAUSE_MS = 250
 async function readCapabilities(host: TestHost): Promise<object> {
   const info = (await host.api('GET', '/info')).body as Readonly<Record<string, unknown>>
   const fields = ['ID', 'CgroupVersion', 'SecurityOptions', 'NCPU', 'MemTotal', 'Warnings']
-  return Object.fromEntries(
-    Object.entries(info).filter(([name, value]) => fields.includes(name) || typeof value === 'boolean'),
-  )
+  const kept = Object.entries(info).filter(([name, value]) => fields.includes(name) || typeof value === 'boolean')
+  return { ...Object.fromEntries(kept), copiesAsRoot: host.log().includes("keep the host's user 0") }
 }
 
 async function startup(scene: Scene): Promise<Cycle> {

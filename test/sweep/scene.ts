@@ -12,6 +12,8 @@ export const UNUSED = { image: 'unused-image', volume: 'unused-volume' }
 const WATCH_MS = 200
 /** Node.js ends this way when libuv or V8 cannot continue. */
 const ABORT_SIGNALS: readonly unknown[] = ['SIGABRT', 'SIGTRAP', 'SIGILL']
+/** The only deliberate abort. The thread would otherwise apply the host's rules inside a container. */
+const STRANDED_THREAD = "cannot return to the host's network namespace\n"
 
 /** A service that appends a line to its volume for each request, and responds with the number of lines. */
 export interface Counter {
@@ -115,8 +117,8 @@ export class Scene implements AsyncDisposable {
     for (const host of this.cluster.hosts) {
       const status = host.daemon?.exitCode ?? host.daemon?.signalCode ?? null
       if (status === null) continue
-      if (!this.#starting.has(host) && !ABORT_SIGNALS.includes(status))
-        this.violations.add(`essaimd of ${host.name} exited with ${status}`)
+      const hasAborted = ABORT_SIGNALS.includes(status) || host.log().endsWith(STRANDED_THREAD)
+      if (!this.#starting.has(host) && !hasAborted) this.violations.add(`essaimd of ${host.name} exited with ${status}`)
       this.startDaemon(host)
     }
   }
