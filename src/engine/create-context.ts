@@ -39,7 +39,9 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
   )
   const directory = new ContainerDirectory()
   const kernel = readKernelFeatures(cgroups, options.apparmor ?? false)
+  const retries = new RetryList(options)
   const userNamespaces = new UserNamespaces({
+    retries,
     dataRoot,
     execRoot,
     maySetLimits: kernel.capabilities.includes('CAP_SYS_RESOURCE'),
@@ -52,7 +54,7 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     userNamespaces,
     records: new RecordStore(options),
     quarantine: new RecordQuarantine(options),
-    retries: new RetryList(options),
+    retries,
     formerFolders: new FormerFolders(dataRoot, logger),
     events: new EventHub(clock),
     exits: new ExitWatch(join(execRoot, 'exits'), onExit),

@@ -115,13 +115,13 @@ export function chooseOwners({ facts }: Container, ids: IdRanges | undefined): F
  *
  * @returns see `EngineProcess.sandboxMapping`
  */
-export async function probeSandbox({ options }: EngineContext): Promise<FolderMapping | undefined> {
+export async function probeSandbox({ options, retries }: EngineContext): Promise<FolderMapping | undefined> {
   const namespaces = await openSandboxNamespaces()
   if ('problem' in namespaces) {
     options.logger.warn({ reason: namespaces.problem }, "all copies of files keep the host's user 0 on this node")
     return undefined
   }
-  const mapping = { mapFolders: () => new MappedFolders(options.execRoot, namespaces.forMounts) }
+  const mapping = { mapFolders: () => new MappedFolders({ execRoot: options.execRoot, retries }, namespaces.forMounts) }
   let reason = "only their owner can read Essaim's own files"
   try {
     probeLayers(mapping, options)

@@ -19,6 +19,7 @@ import {
 import { dirname, join } from 'node:path'
 import { failedPrecondition, messageOf, unlessErrno } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
+import type { RetryList } from '../../shared/base/retry-list.ts'
 import { detachMount, mountFilesystem } from '../container/index.ts'
 import { MS_BIND } from '../layers/linux/syscalls.ts'
 import { mountWithOwners } from './kernel.ts'
@@ -43,6 +44,12 @@ export function prepareMountFolders(execRoot: string): void {
   chmodSync(rootsFolder(execRoot), 0o711)
 }
 
+export interface MountSettings {
+  readonly execRoot: string
+  /** Repeats failed unmounts. */
+  readonly retries: RetryList
+}
+
 export interface FolderMapping {
   mapFolders(): MappedFolders
 }
@@ -50,11 +57,13 @@ export interface FolderMapping {
 /** Shows folders and files with the host ids of one user namespace, until it is disposed of. */
 export class MappedFolders implements Disposable {
   readonly #folder: string
+  readonly #retries: RetryList
   readonly #namespaceFd: number
   readonly #mounts: { readonly source: string; readonly device: number; readonly target: string }[] = []
 
-  constructor(execRoot: string, namespaceFd: number) {
+  constructor({ execRoot, retries }: MountSettings, namespaceFd: number) {
     this.#folder = mappedFolder(execRoot)
+    this.#retries = retries
     this.#namespaceFd = namespaceFd
   }
 
@@ -77,7 +86,7 @@ export class MappedFolders implements Disposable {
     try {
       mountWithOwners(source, target, this.#namespaceFd)
     } catch (cause) {
-      removeMountPoint(target)
+      this.#remove(target)
       throw failedPrecondition('cannot-remap', `cannot map the owners of files: ${messageOf(cause)}`, {
         cause,
         hint: IDMAP_ADVICE,
@@ -88,7 +97,14 @@ export class MappedFolders implements Disposable {
   };
 
   [Symbol.dispose](): void {
-    for (const { target } of this.#mounts.splice(0)) removeMountPoint(target)
+    for (const { target } of this.#mounts.splice(0)) this.#remove(target)
+  }
+
+  #remove(target: string): void {
+    void this.#retries.run(target, {
+      describe: (reason) => `cannot unmount ${target}: ${reason}`,
+      work: () => removeMountPoint(target),
+    })
   }
 }
 

@@ -8,7 +8,7 @@ import { isInMountTable } from '../layers/overlay-mount.ts'
 import { sharedPathOf, type Owner } from '../tree/index.ts'
 import { startHolder } from './holder.ts'
 import { createUserNamespace } from './kernel.ts'
-import { bindRoot, createReachableRoot, MappedFolders, type ReachableRoot } from './mounts.ts'
+import { bindRoot, createReachableRoot, MappedFolders, type MountSettings, type ReachableRoot } from './mounts.ts'
 import { formatRange, ownerOnHost, type IdRange, type IdRanges } from './subordinate-ids.ts'
 
 /**
@@ -17,8 +17,7 @@ import { formatRange, ownerOnHost, type IdRange, type IdRanges } from './subordi
  */
 const ROOT_ON_DISK = 2 ** 31
 
-export interface RemappingSettings {
-  readonly execRoot: string
+export interface RemappingSettings extends MountSettings {
   /** Whether essaimd has CAP_SYS_RESOURCE. Without it, runc can set ulimits only in a namespace that root owns. */
   readonly maySetLimits: boolean
 }
@@ -37,13 +36,13 @@ export interface NetworkNamespace extends Disposable {
 export class Remapping implements IdRanges {
   readonly uids: IdRange
   readonly gids: IdRange
-  readonly #execRoot: string
+  readonly #settings: MountSettings
   readonly #descriptors: Descriptors
 
-  private constructor(execRoot: string, { uids, gids }: IdRanges, descriptors: Descriptors) {
+  private constructor(settings: MountSettings, { uids, gids }: IdRanges, descriptors: Descriptors) {
     this.uids = uids
     this.gids = gids
-    this.#execRoot = execRoot
+    this.#settings = settings
     this.#descriptors = descriptors
   }
 
@@ -53,18 +52,18 @@ export class Remapping implements IdRanges {
    * @param keptAt a file that keeps the namespace for later processes. One that is there already is used.
    * @throws the system's error
    */
-  static async open({ execRoot, maySetLimits }: RemappingSettings, ids: IdRanges, keptAt?: string): Promise<Remapping> {
+  static async open(settings: RemappingSettings, ids: IdRanges, keptAt?: string): Promise<Remapping> {
     const uids = [formatRange(ids.uids)]
     const gids = [formatRange(ids.gids)]
     const hostRoot = `${ROOT_ON_DISK} 0 1`
     using opened = new DisposableStack()
     const forMounts = await createUserNamespace({ uids: [...uids, hostRoot], gids: [...gids, hostRoot] })
     opened.adopt(forMounts, closeSync)
-    const ownQuotas = maySetLimits ? { owner: ids.uids.first } : {}
+    const ownQuotas = settings.maySetLimits ? { owner: ids.uids.first } : {}
     const create = (): Promise<number> => createUserNamespace({ uids, gids, ...ownQuotas })
     const forProcesses = await (keptAt === undefined ? create() : openKept(keptAt, create))
     opened.move()
-    return new Remapping(execRoot, ids, { forProcesses, forMounts })
+    return new Remapping(settings, ids, { forProcesses, forMounts })
   }
 
   /** Path of the user namespace that containers join. It is valid until `close`. */
@@ -84,7 +83,7 @@ export class Remapping implements IdRanges {
   }
 
   mapFolders(): MappedFolders {
-    return new MappedFolders(this.#execRoot, this.#descriptors.forMounts)
+    return new MappedFolders(this.#settings, this.#descriptors.forMounts)
   }
 
   /**
@@ -92,7 +91,7 @@ export class Remapping implements IdRanges {
    * the data root. Call `UserNamespaces.release` after the run.
    */
   exposeRoot(containerId: string, rootfs: string): ReachableRoot {
-    const root = createReachableRoot(this.#execRoot, containerId, this.gids.first)
+    const root = createReachableRoot(this.#settings.execRoot, containerId, this.gids.first)
     bindRoot(rootfs, root)
     return root
   }

@@ -167,7 +167,7 @@ export function ignoreFailedRequest(thrown: unknown): undefined {
 /** Returns true for the error of a system call. */
 export const isSystemError = (thrown: unknown): boolean => thrown instanceof Error && 'syscall' in thrown
 
-const TRANSIENT_ERRORS = ['EIO', 'EMFILE', 'ENFILE', 'ENOMEM', 'ENOSPC', 'EAGAIN', 'EINTR']
+const TRANSIENT_ERRORS = ['EIO', 'EMFILE', 'ENFILE', 'ENOMEM', 'ENOSPC', 'EAGAIN', 'EINTR', 'EBUSY']
 
 /**
  * Throws the error of a probe if it does not show that the machine lacks a feature. Otherwise one failed system call would

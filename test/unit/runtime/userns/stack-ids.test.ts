@@ -2,6 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UserNamespaces, type IdRange, type NamespaceUser } from '../../../../src/runtime/userns/index.ts'
 import { chooseStackIds } from '../../../../src/runtime/userns/stack-ids.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
+import { RetryList } from '../../../../src/shared/base/retry-list.ts'
+import { ManualClock } from '../../../kit/manual-clock.ts'
 
 test('768 stacks get different ids below those of helpers, and the next one gets an error', () => {
   const taken: IdRange[] = []
@@ -18,8 +21,9 @@ test('a stack does not get a range in which one id belongs to a user of the mach
   assert.deepEqual(chooseStackIds('shop', [{ first: end, count: 1 }]), usual)
 })
 
+const retries = new RetryList({ clock: new ManualClock(), logger: silentLogger })
 const createNamespaces = (listUsers: () => readonly NamespaceUser[]): UserNamespaces =>
-  new UserNamespaces({ dataRoot: '', execRoot: '', maySetLimits: true, sharedIds: undefined, listUsers })
+  new UserNamespaces({ dataRoot: '', execRoot: '', maySetLimits: true, sharedIds: undefined, listUsers, retries })
 
 test('after a restart, a stack keeps the ids of its running containers, and no other stack gets them', () => {
   const ids = chooseStackIds('shop', [])
