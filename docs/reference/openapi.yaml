@@ -5599,6 +5599,9 @@ components:
           type: string
         Current:
           type: boolean
+        IsRollback:
+          description: A rollback has made it, so the version before it may have failed.
+          type: boolean
         Changes:
           type: array
           items:

@@ -156,6 +156,7 @@ testRoutes('the HTTP ingress', async () => {
     essaim http imported ls
     essaim http imported rm middleware/small
     essaim service create --detach --name hooked --replicas 0 --label essaim.update=1h base:1
+    essaim service history hooked
     essaim service webhook hooked`)
   await eventually('a request in the log', async () => {
     await scene.visit('shop.test')

@@ -1,5 +1,6 @@
 /** The commands `essaim service …`. */
 import { invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionValues, Cli } from '../command.ts'
 import { forEach } from '../each.ts'
@@ -14,7 +15,7 @@ import { showConvergence } from '../service/progress.ts'
 import { withOwnFields } from '../service/own-fields.ts'
 import { changedSpec, specOfFlags } from '../service/spec.ts'
 import type { FileIdLookup } from '../service/values.ts'
-import { historyCommand } from '../service/versions.ts'
+import { historyCommand, listOwnReleases } from '../service/versions.ts'
 import type { Json } from '../parse/given-flags.ts'
 import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { ServiceObject, ServiceSpecObject } from '../swarm-types.ts'
@@ -78,6 +79,8 @@ interface UpdateExtras {
   readonly auth?: string | undefined
   /** Whether the manager pins an image that has no digest. Defaults to false. */
   readonly resolveImage?: boolean
+  /** The user has named the order of the update. */
+  readonly hasOrder?: boolean
 }
 
 async function sendUpdate(
@@ -92,6 +95,7 @@ async function sendUpdate(
       version: service.Version.Index,
       registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
       rollback: extras.rollback,
+      chooseOrder: extras.hasOrder === true || service.Spec.Labels?.[STACK_LABEL] === undefined ? undefined : '1',
       resolveImage: extras.resolveImage === true ? undefined : '0',
     },
     body: spec,
@@ -124,6 +128,7 @@ const update: CommandSpec = {
       })
       const image = String((spec['TaskTemplate'] as { ContainerSpec: { Image: string } }).ContainerSpec.Image)
       await sendUpdate(cli, service, withOwnFields(spec, service.Spec), {
+        hasOrder: options['updateOrder'] !== undefined,
         resolveImage: options['image'] !== undefined && options['resolveImage'] !== false,
         auth: options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined,
       })
@@ -148,6 +153,11 @@ const rollback: CommandSpec = {
     if (to !== undefined && !/^\d+$/.test(to))
       throw invalidArgument('bad-option', `invalid argument "${to}" for "--to": use a number from "service history"`)
     const service = await fetchService(cli.client(), reference)
+    const [release] = to === undefined ? [] : await listOwnReleases(cli, service)
+    if (release !== undefined) {
+      const command = `essaim stack rollback ${release.Stack} ${to}`
+      throw invalidArgument('bad-option', `--to: ${reference} changes with the releases of its stack; run "${command}"`)
+    }
     await sendUpdate(cli, service, service.Spec, { rollback: to ?? 'previous' })
     cli.stdout.write(`${reference}\n`)
     await converge(cli, service.ID, options, reference)

@@ -17,7 +17,7 @@ export function versionHandlers({ store, wholeStore = store }: ControlParts) {
       const service = store.view((view) => find(view, 'service', reference))
       const versions = wholeStore.view((view) => listVersions(view, service))
       const now = versions.at(-1)?.spec
-      const summaries = versions.map(({ number, atMs, user, cause, spec }, index): ServiceVersion => {
+      const summaries = versions.map(({ number, atMs, user, cause, spec, isRollback }, index): ServiceVersion => {
         const before = versions[index - 1]?.spec
         return {
           Number: number,
@@ -26,6 +26,7 @@ export function versionHandlers({ store, wholeStore = store }: ControlParts) {
           Cause: cause,
           Image: containerOf(spec)?.image ?? '',
           Current: index === versions.length - 1,
+          ...(isRollback && { IsRollback: true }),
           Changes: before && spec ? listChanges(withRunningState(before, spec), spec) : [],
           RollbackChanges: now && spec ? listChanges(now, withRunningState(spec, now)) : [],
         }

@@ -14,3 +14,7 @@ export const isInProgress = ({ State }: Pick<Release, 'State'>): boolean => Stat
 /** Returns true if the release makes its stack exist, also without services: it is building, or has failed. */
 export const isUnfinished = (release: NewestRelease): boolean =>
   release.Origin !== 'services' && (isInProgress(release) || release.State === 'failed')
+
+/** Returns false for a stack that only Docker's client has deployed. Its services keep histories of their own. */
+export const hasOwnReleases = (releases: readonly Pick<Release, 'Origin'>[]): boolean =>
+  releases.some(({ Origin }) => Origin !== 'services')

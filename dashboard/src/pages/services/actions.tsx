@@ -12,12 +12,14 @@ import {
   formatTime,
   Loaded,
   serviceNameOf,
+  serviceStackOf,
 } from '../../ui/index.ts'
 import { FieldChanges } from '../history/list.tsx'
+import { ReleaseDialogs } from '../stacks/releases.tsx'
 import { ResourcesDialog } from './resources.tsx'
 import { ShellDialog } from './shell.tsx'
 import { CONTAINER_FILES, update } from './update.ts'
-import { useVersions } from './versions.tsx'
+import { useFollowsReleases, useVersions } from './versions.tsx'
 
 interface Props {
   readonly service: Service
@@ -40,12 +42,14 @@ export function ServiceButtons({ service }: Props) {
 
 export function ServiceDialogs({ service }: Props) {
   const [action] = useParam('action')
+  const followsReleases = useFollowsReleases(service)
   if (action === 'scale') return <ScaleDialog service={service} />
   if (action === 'image') return <ImageDialog service={service} />
   if (action === 'resources') return <ResourcesDialog service={service} />
   if (action === 'restart') return <RestartDialog service={service} />
-  if (action === 'rollback') return <RollbackDialog service={service} />
-  return action === 'shell' ? <ShellDialog service={service} /> : null
+  if (action === 'shell') return <ShellDialog service={service} />
+  if (followsReleases) return <ReleaseDialogs stack={serviceStackOf(service)} />
+  return action === 'rollback' && followsReleases === false ? <RollbackDialog service={service} /> : null
 }
 
 function ScaleDialog({ service }: Props) {
@@ -125,12 +129,18 @@ function RestartDialog({ service }: Props) {
   )
 }
 
+/** Returns the newest version that differs from the current one, and that no rollback has replaced. */
+function findDefaultTarget(versions: readonly ServiceVersion[]): ServiceVersion | undefined {
+  const good = versions.filter(({ Current }, at) => !Current && versions[at + 1]?.IsRollback !== true)
+  return good.findLast(({ RollbackChanges }) => RollbackChanges.length > 0) ?? good.at(-1) ?? versions.at(-2)
+}
+
 function RollbackDialog({ service }: Props) {
   const name = serviceNameOf(service)
   const [target, setTarget] = useParam('target')
   const versions = useVersions(service)
   const earlier = versions.data?.filter(({ Current }) => !Current).reverse() ?? []
-  const version = earlier.find(({ Number }) => String(Number) === target) ?? earlier[0]
+  const version = earlier.find(({ Number }) => String(Number) === target) ?? findDefaultTarget(versions.data ?? [])
   const chosen = version?.Number
   const choice = (
     <Field label="Version">

@@ -33,7 +33,7 @@ import { Containment } from './containment.tsx'
 import { Diagram } from './diagram.tsx'
 import { ConnectDialog, Repository } from './git.tsx'
 import { createGraph } from './graph.ts'
-import { ReleaseNotice, Releases } from './releases.tsx'
+import { ReleaseDialogs, ReleaseNotice, Releases } from './releases.tsx'
 import { Variables } from './variables.tsx'
 import './stacks.css'
 
@@ -173,6 +173,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
         }}
       />
       {showsReleases && <Releases stack={name} />}
+      <ReleaseDialogs stack={name} />
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}
       {tab === 'variables' && <Variables stack={name} />}

@@ -98,7 +98,6 @@ export function Releases({ stack }: { readonly stack: string }) {
                 rowKey={(each) => String(each.Number)}
               />
             </ui.Section>
-            <Dialogs stack={stack} running={all.find(isInProgress)} />
           </>
         )
       }}
@@ -208,7 +207,8 @@ function BuildLog({ release }: { readonly release: Release }) {
   )
 }
 
-function Dialogs({ stack, running }: { readonly stack: string; readonly running: Release | undefined }) {
+export function ReleaseDialogs({ stack }: { readonly stack: string }) {
+  const running = useReleases(stack).data?.find(isInProgress)
   const [action] = useParam('action')
   const [target] = useParam('target')
   if (action === 'cancel' && running)

@@ -93,6 +93,8 @@ export const ServiceVersion = z.object({
   Cause: TEXT,
   Image: TEXT,
   Current: FLAG,
+  /** A rollback has made it, so the version before it may have failed. */
+  IsRollback: z.optional(FLAG),
   /** Compared with the version before. Empty for the oldest one. */
   Changes: z.array(FieldChange),
   /** What a rollback to this version would change now. */
