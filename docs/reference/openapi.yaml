@@ -736,6 +736,37 @@ paths:
           description: Success, without a body.
         default:
           $ref: "#/components/responses/Error"
+  /http/errors/{stack}:
+    get:
+      operationId: getHttpErrorsByStack
+      tags:
+        - http
+      description: Returns the last failed and slow requests of a stack, without their clients, and with tokens masked.
+      x-role: deployer
+      parameters:
+        - name: stack
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: tail
+          in: query
+          description: The number of newest requests.
+          schema:
+            default: 100
+            type: integer
+            minimum: 1
+            maximum: 10000
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AccessLogReply"
+        default:
+          $ref: "#/components/responses/Error"
   /http/import:
     post:
       operationId: postHttpImport

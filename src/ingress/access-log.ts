@@ -1,4 +1,4 @@
-/** The access logs of a node: one file of JSON lines for each service or container that asks for one. */
+/** The access logs of a node: one file of JSON lines for each service or container, and one for each stack. */
 import { appendFile, mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreErrno, messageOf, unlessMalformed } from '../shared/base/errors.ts'

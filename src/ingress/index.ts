@@ -25,6 +25,7 @@ import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Departure } from './departure.ts'
+import { ErrorLogFilter, isFailedOrSlow, toStackLogName } from './error-log.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
@@ -45,6 +46,7 @@ import { PlannedGaps } from './gaps.ts'
 import { RunningRequests } from './running-requests.ts'
 
 export { DEPARTURE_LIMIT_MS } from './departure.ts'
+export { toStackLogName } from './error-log.ts'
 export { percentile } from './meters.ts'
 
 export interface HttpProxyComponents {
@@ -79,6 +81,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #taskMeter = new TaskMeter()
   readonly #gaps = new PlannedGaps()
   readonly #runningRequests: RunningRequests
+  readonly #errorLogFilter: ErrorLogFilter
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
   /** Those of the last assignment that HAProxy has got. */
@@ -99,6 +102,7 @@ export class HttpProxy implements AssignedProxy {
     const { clock, logger, engine, memory } = components
     this.#components = components
     this.accessLog = new AccessLog(join(dataRoot, 'access-logs'), logger)
+    this.#errorLogFilter = new ErrorLogFilter(components)
     const listener = {
       request: (route: Route, request: LoggedRequest) => this.#record(route, request),
       waiting: () => this.#onWaiting?.(),
@@ -346,16 +350,18 @@ export class HttpProxy implements AssignedProxy {
   }
 
   #record(route: Route, request: LoggedRequest): void {
-    const { id, router, source } = route
     this.#onRequest?.(route, request)
     const { clock } = this.#components
-    this.#routeMeter.record(id, request, clock.monotonicMs())
+    this.#routeMeter.record(route.id, request, clock.monotonicMs())
     // A planned pause says nothing about the tasks.
     this.#taskMeter.record({ ...request, durationMs: request.durationMs - request.heldMs }, clock.monotonicMs())
-    if (!router.accessLog) return
+    if (route.router.accessLog ?? isFailedOrSlow(request)) this.#log(route, request)
+  }
+
+  #log({ router, source }: Route, request: LoggedRequest): void {
     const { client, method, url, status, bytes, durationMs, server } = request
-    this.accessLog.append(source.name, {
-      Time: new Date(clock.wallMs()).toISOString(),
+    const entry = {
+      Time: new Date(this.#components.clock.wallMs()).toISOString(),
       Client: client,
       Method: method,
       URL: url,
@@ -364,7 +370,13 @@ export class HttpProxy implements AssignedProxy {
       DurationMs: durationMs,
       Router: router.name,
       Task: server,
-    })
+    }
+    const masked = isFailedOrSlow(request) ? this.#errorLogFilter.admit(source.name, entry) : undefined
+    const own = router.accessLog ? entry : masked
+    if (own !== undefined) this.accessLog.append(source.name, own)
+    // A container of the node may belong to a Compose project with the name of a deployer's stack.
+    if (masked !== undefined && source.kind === 'service' && source.stack !== '')
+      this.accessLog.append(toStackLogName(source.stack), masked)
   }
 }
 

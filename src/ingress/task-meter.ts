@@ -13,7 +13,7 @@ const WINDOW_SLICES = 12
 const WINDOW_MS = WINDOW_SLICES * SLICE_MS
 /** These limits are a factor of four apart, so that a small change of speed cannot turn fast answers into slow ones. */
 const FAST_MS = 500
-const SLOW_MS = 2_000
+export const SLOW_MS = 2_000
 /** The counters are read every second, so this many readings span two seconds. */
 const KEPT_READINGS = 3
 

@@ -163,7 +163,7 @@ testRoutes('the HTTP ingress', async () => {
     return (await run('essaim http logs --tail 5 shop_web')).includes('shop.test')
   })
   await client.call('GET /http/trace', { query: { url: 'http://shop.test/' } })
-  await run('essaim http ls\nessaim http disable')
+  await run('essaim http errors shop\nessaim http ls\nessaim http disable')
 })
 
 testRoutes('backups and volumes', async () => {

@@ -181,7 +181,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /containers/{id}/attach | POST /containers/{id}/resize | POST /containers/{id}/forward
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
   GET /backups | POST /backups/save | POST /backups/restore | GET /volume-history | POST /volume-history/restore
-  GET /http/trace
+  GET /http/trace | GET /http/errors/{stack}
   POST /auth | GET /distribution/{name...}/json
   GET /images/json | GET /images/{name...}/json | POST /images/load | DELETE /images/{name...}`
 const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|\n]\s*/)

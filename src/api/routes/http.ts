@@ -6,7 +6,7 @@ import { isIP } from 'node:net'
 import { AcmeSettings, type CertificateState } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../proto/gen/control.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { hasRole, mayDeploy } from '../../shared/access/index.ts'
+import { hasRole, mayDeploy, refusal } from '../../shared/access/index.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
@@ -18,7 +18,7 @@ import type {
   NodeRoute,
   TraceStep,
 } from '../../shared/api-types/http.ts'
-import { percentile, type HttpProxy } from '../../ingress/index.ts'
+import { percentile, toStackLogName, type HttpProxy } from '../../ingress/index.ts'
 import type { NodeAnswer, Peers } from '../../shared/peer/index.ts'
 import { concernsHttp, formatProblem, parseNodeReport, toRouteReports } from '../../shared/problems/index.ts'
 import { ACCESS_LOG_QUERY } from '../../shared/api-types/routes/http.ts'
@@ -47,7 +47,8 @@ export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
     ownRoute('GET /http/import', (ctx) => listImports(ctx, deps)),
     ownRoute('DELETE /http/import', (ctx) => removeImports(ctx, deps)),
     ownRoute('GET /http/trace', (ctx) => trace(ctx, deps)),
-    ownRoute('GET /http/logs/{name}', (ctx) => logs(ctx, deps)),
+    ownRoute('GET /http/logs/{name}', (ctx) => readLog(ctx, deps, ctx.params.name, ctx.query.tail)),
+    ownRoute('GET /http/errors/{stack}', (ctx) => listErrors(ctx, deps)),
   ]
 }
 
@@ -220,10 +221,17 @@ async function trace(ctx: RouteCall<'GET /http/trace'>, { proxy }: HttpRouteDeps
   return await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows })
 }
 
-async function logs(ctx: RouteCall<'GET /http/logs/{name}'>, deps: HttpRouteDeps): Promise<AccessLogReply> {
-  const { tail } = ctx.query
+async function listErrors(ctx: RouteCall<'GET /http/errors/{stack}'>, deps: HttpRouteDeps): Promise<AccessLogReply> {
+  const { user } = ctx
+  const { stack } = ctx.params
+  if (user !== undefined && !hasRole(user, 'admin') && !mayDeploy(user, stack))
+    throw refusal(user, '', `read the requests of the stack ${stack}`, ['Stacks', stack])
+  return await readLog(ctx, deps, toStackLogName(stack), ctx.query.tail)
+}
+
+async function readLog(ctx: Caller, deps: HttpRouteDeps, name: string, tail: number): Promise<AccessLogReply> {
   const { parseLog } = await import('./http-replies.ts')
-  const answers = await askNodes(ctx, deps, `/http/logs/${encodeURIComponent(ctx.params.name)}?tail=${tail}`, parseLog)
+  const answers = await askNodes(ctx, deps, `/http/logs/${encodeURIComponent(name)}?tail=${tail}`, parseLog)
   const entries = answers.flatMap(({ hostname, reply = [] }) => reply.map((entry) => ({ ...entry, Node: hostname })))
   return {
     Entries: entries.sort((a, b) => Date.parse(a.Time) - Date.parse(b.Time)).slice(-tail),

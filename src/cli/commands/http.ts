@@ -1,7 +1,7 @@
 /** The commands `essaim http …`, which docker does not have. */
 import { PROXY_NOT_STARTED } from '../../shared/api-types/errors.ts'
 import { sleep, systemClock } from '../../shared/base/clock.ts'
-import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { AccessLogReply, HttpRoute, HttpStatus } from '../../shared/api-types/http.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } from '../http-certificates.ts'
@@ -186,19 +186,42 @@ const LOG_FIELDS: Fields<AccessLogReply['Entries'][number]> = {
   URL: ['URL', ({ URL }) => URL],
 }
 
+const LOG_OPTIONS = [LIST_FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }]
+
 const logs: CommandSpec = {
   name: 'logs',
   arguments: '<service>',
   help: 'Show the access log of a service or container, from all nodes',
-  options: [LIST_FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }],
+  options: LOG_OPTIONS,
   async run(cli, [name = ''], options) {
     const query = { tail: new Flags(options).integer('tail') }
     const reply = await cli.client().call('GET /http/logs/{name}', { params: { name }, query })
     const format = options['format'] as string | undefined
     const columns = allColumns(LOG_FIELDS)
     cli.stdout.write(renderListing(reply.Entries, { fields: LOG_FIELDS, columns, format, quiet: undefined }))
-    const hint = `no node has logged a request for ${name}; its label essaim.http.access-log=true turns the log on`
+    const hint = `no node has logged a request for ${name}; its label essaim.http.access-log=true logs all requests`
     warn(cli, [...reply.Warnings, ...(reply.Entries.length === 0 ? [hint] : [])])
+    return 0
+  },
+}
+
+const errors: CommandSpec = {
+  name: 'errors',
+  arguments: '<stack>',
+  help: 'Show the requests of a stack that failed or were slow',
+  options: LOG_OPTIONS,
+  async run(cli, [stack = ''], options) {
+    const query = { tail: new Flags(options).integer('tail') }
+    const reply = await cli.client().call('GET /http/errors/{stack}', { params: { stack }, query })
+    if (reply.Entries.length === 0) {
+      const stacks = await cli.client().call('GET /stacks')
+      if (stacks.every(({ Stack }) => Stack !== stack))
+        throw notFound('stack', `there is no stack ${stack}; "essaim stack ls" lists the stacks`)
+    }
+    const format = options['format'] as string | undefined
+    const columns = '{{.Time}}\t{{.Status}}\t{{.Duration}}\t{{.Method}}\t{{.URL}}'
+    cli.stdout.write(renderListing(reply.Entries, { fields: LOG_FIELDS, columns, format, quiet: undefined }))
+    warn(cli, reply.Warnings)
     return 0
   },
 }
@@ -206,7 +229,7 @@ const logs: CommandSpec = {
 const http: GroupSpec = {
   name: 'http',
   help: 'Manage HTTP routes',
-  commands: [disable, enable, importCommand, importedCommands, logs, ls, status, trace],
+  commands: [disable, enable, errors, importCommand, importedCommands, logs, ls, status, trace],
 }
 
 export default [http]

@@ -39,8 +39,8 @@ import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
 
-/** Its handler checks `ctx.user`, as those of a `NodePart` do. */
-const TRACE_PATH = '/http/trace'
+/** Their handlers check `ctx.user`, as those of a `NodePart` do. */
+const SELF_CHECKING_PATHS = ['/http/trace', '/http/errors/{stack}']
 
 export class ScopedRoutes {
   readonly #needs: UserNeeds
@@ -59,7 +59,7 @@ export class ScopedRoutes {
   /** Returns the user's version of a route, for one request. @throws permission-denied `not-granted` */
   find(user: StoredUser, route: ApiRoute): ApiRoute {
     const found =
-      this.#needs.filtersItself(route) || route.path === TRACE_PATH
+      this.#needs.filtersItself(route) || SELF_CHECKING_PATHS.includes(route.path)
         ? route
         : this.#create(user, route).find(({ method, path }) => method === route.method && path === route.path)
     if (found === undefined) throw refusal(user, '', `call ${route.method} ${route.path}`)

@@ -32,7 +32,8 @@ export interface Router {
   readonly entryMiddlewares: readonly string[]
   readonly middlewares: readonly string[]
   readonly balancer: string
-  readonly accessLog: boolean
+  /** True: log all requests. False: none. Undefined: those that fail or are slow. */
+  readonly accessLog: boolean | undefined
   /** Why the router refuses the requests that it matches. '' if it works. */
   readonly problem: string
 }
@@ -252,7 +253,7 @@ class LabelReader {
       ),
       accessLog: orElse(
         false,
-        () => labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
+        () => labels.flag('observability.accesslogs') ?? this.#labels.flag('essaim.http.access-log'),
       ),
     }
     return {

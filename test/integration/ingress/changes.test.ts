@@ -143,7 +143,10 @@ test('a request for an idle service waits until its application listens, even ac
 
 test('requests are counted, and logged without their query if a label asks for it', async () => {
   await using node = new TestProxy()
-  await node.serve([routed('app', { 'routers.app.observability.accesslogs': 'true' }), routed('quiet')])
+  await node.serve([
+    routed('app', { 'routers.app.observability.accesslogs': 'true' }),
+    routed('quiet', { 'routers.quiet.observability.accesslogs': 'false' }),
+  ])
   for (const url of ['http://quiet.test/', 'http://quiet.test/status/500', 'https://app.test/a/b?secret'])
     await visit(url)
   const entry = await eventually('the entry', async () => (await node.proxy.accessLog.tail('app', 10))[0])

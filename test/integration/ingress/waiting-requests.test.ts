@@ -123,3 +123,21 @@ test('when a needed service pauses, running requests finish, and new ones are he
     return slow.reduce((sum, [, count]) => sum + count, 0) === 2
   })
 })
+
+test('failed and slow requests are logged for their stack, masked and limited, unless the label says no', async () => {
+  await using node = new TestProxy()
+  const broken = { stack: 'shop', addresses: [] }
+  const quiet = routed('quiet', { 'routers.quiet.observability.accesslogs': 'false' }, broken)
+  await node.serve([routed('app', {}, { stack: 'shop' }), routed('down', {}, broken), quiet])
+  for (let count = 0; count < 5; count += 1)
+    for (const host of ['app', 'down', 'quiet']) await visit(`http://${host}.test/reset/x7Gq${count}Zp?key=secret`)
+  await visit('http://app.test/slow')
+  await eventually('the entries', async () => {
+    const entries = await node.proxy.accessLog.tail('stack:shop', 100)
+    assert.deepEqual(
+      entries.map(({ Client, Status, URL }) => `${Client}${Status} ${URL}`),
+      [...Array<string>(3).fill('503 http://down.test/reset/*'), '200 http://app.test/slow'],
+    )
+    return true
+  })
+})

@@ -207,4 +207,6 @@ export const HTTP_ROUTES = {
   },
   /** Returns the last requests for a service, from all nodes. */
   'GET /http/logs/{name}': { role: 'admin', query: ACCESS_LOG_QUERY, reply: AccessLogReply },
+  /** Returns the last failed and slow requests of a stack, without their clients, and with tokens masked. */
+  'GET /http/errors/{stack}': { role: 'deployer', query: ACCESS_LOG_QUERY, reply: AccessLogReply },
 } satisfies RouteTable

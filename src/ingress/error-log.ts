@@ -1,0 +1,47 @@
+/** Chooses the failed and slow requests that are logged by default, and removes what may be secret from them. */
+import type { AccessLogEntry } from '../shared/api-types/http.ts'
+import type { Clock } from '../shared/base/clock.ts'
+import { RateLimit } from '../shared/base/rate-limit.ts'
+import type { LoggedRequest } from './haproxy/index.ts'
+import { SLOW_MS } from './task-meter.ts'
+
+const MAX_KEYS = 2_000
+const MAX_URL_LENGTH = 300
+/** A word, a number of up to five digits, or a word with a short number such as `v2`. */
+const PLAIN_WORD = /^([A-Z]?[a-z]{0,15}|[a-z]{1,6}\d{1,2}|\d{1,5})$/
+
+/** Returns the name of a stack's log. No service or container can have it. */
+export const toStackLogName = (stack: string): string => `stack:${stack}`
+
+/** Replaces each segment of the path that may be a token or an email address by `*`. */
+export function maskUrl(url: string): string {
+  const [scheme = '', , host = '', ...segments] = url.split('/')
+  const masked = segments.map((segment) =>
+    segment.split(/[-_.]/).every((word) => PLAIN_WORD.test(word)) ? segment : '*',
+  )
+  return [scheme, '', host, ...masked].join('/').slice(0, MAX_URL_LENGTH)
+}
+
+/** Time in a planned pause does not count, because it says nothing about the page. */
+export function isFailedOrSlow({ status, latencyMs, durationMs, heldMs, server }: LoggedRequest): boolean {
+  const waitedMs = latencyMs >= 0 ? latencyMs : durationMs - heldMs
+  return status >= 500 || (server !== '' && waitedMs > SLOW_MS)
+}
+
+export class ErrorLogFilter {
+  /** One broken page, or long polls, must not hide the other pages. */
+  readonly #perPage: RateLimit
+  readonly #perService: RateLimit
+
+  constructor(components: { readonly clock: Clock }) {
+    this.#perPage = new RateLimit(components, { perSecond: 1 / 60, burst: 3, maxKeys: MAX_KEYS })
+    this.#perService = new RateLimit(components, { perSecond: 1, burst: 30, maxKeys: MAX_KEYS })
+  }
+
+  /** Returns the entry as it may be logged, or undefined if a rate limit is reached. */
+  admit(service: string, entry: AccessLogEntry): AccessLogEntry | undefined {
+    const URL = maskUrl(entry.URL)
+    const isAdmitted = this.#perPage.take(`${service} ${entry.Status} ${URL}`) && this.#perService.take(service)
+    return isAdmitted ? { ...entry, URL, Client: '' } : undefined
+  }
+}
