@@ -1205,6 +1205,11 @@ paths:
               - service
               - task
               - route
+        - name: total
+          in: query
+          description: Adds the series up to one, with the name `total`.
+          schema:
+            type: boolean
         - name: service
           in: query
           description: Name or id. Not with `by=node`.

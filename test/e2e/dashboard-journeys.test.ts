@@ -146,7 +146,7 @@ test('a deployer pastes a Compose file, corrects its mistakes, sees what would c
   await see(page.getByRole('list', { name: 'Steps' }), 'Deploy shop_web')
   await see(page.getByRole('table', { name: 'Releases' }), 'Complete')
   await checkAccessibility(page)
-  await click(page, 'link', 'Parts')
+  await click(page.getByRole('navigation', { name: 'Views' }), 'link', 'Overview')
   for (const part of ['shop.example.org', 'Running · 2 of 2', 'Volume on m3', 'shop_key'])
     await see(page.locator('.diagram'), part)
   await checkAccessibility(page)

@@ -17,13 +17,14 @@ const RANGES = {
   '7d': '7 days',
   '30d': '30 days',
 }
+const STACK_METRICS = 'Requests,Errors,LatencyP50,LatencyP95,Cpu,Memory'
 const DEFAULT_RANGE = '1h'
 /** A young series fills the plot, instead of being a speck at its right edge. */
 const MIN_POINTS = 30
 
 interface UsagePlotsProps {
-  readonly by: 'service' | 'node'
-  /** The name of a service, or the id of a node. */
+  readonly by: 'service' | 'stack' | 'node'
+  /** The name of a service or stack, or the id of a node. */
   readonly name: string
   /** The name under which the history knows it, if that differs: a node's hostname. */
   readonly historyName?: string
@@ -32,12 +33,16 @@ interface UsagePlotsProps {
   readonly onPick?: (atMs: number) => void
 }
 
-/** Shows the metrics of a service or node on one time axis with its history. The parameter `range` says since when. */
+/** Shows the metrics of a service, stack or node on one time axis with its history. The parameter `range` says since when. */
 export function UsagePlots({ by, name, historyName = name, levels = {}, onPick }: UsagePlotsProps) {
   const [chosen, setRange] = useParam('range')
   const since = Object.hasOwn(RANGES, chosen) ? chosen : DEFAULT_RANGE
-  const metrics = useLive('GET /metrics/series', { query: { by, [by]: name, since } })
-  const history = useLive('GET /history', { query: { [by]: historyName, since }, on: [by] }).data
+  const series = by === 'stack' ? { total: true, metrics: STACK_METRICS } : { by }
+  const metrics = useLive('GET /metrics/series', { query: { ...series, [by]: name, since } })
+  const history = useLive('GET /history', {
+    query: { [by]: historyName, since },
+    on: [by === 'node' ? by : 'service'],
+  }).data
   const markers = useMemo(() => history?.Entries.flatMap(toMarkers) ?? [], [history])
   const ranges = (
     <select aria-label="Period" value={since} onChange={({ currentTarget }) => setRange(currentTarget.value)}>

@@ -81,7 +81,7 @@ export class ClusterMetrics {
         // eslint-disable-next-line essaim/no-discarded-errors -- the response names this node as silent
         layers: reply ?? (await recorder.read('copy', nodeId, query).catch(() => [])),
       })
-    const series = combineSeries(nodes, query, metrics ?? METRIC_NAMES)
+    const series = combineSeries(nodes, { ...query, total: ctx.query.total }, metrics ?? METRIC_NAMES)
     if (series === undefined)
       throw badParameter('points', `lower: a reply may have ${MAX_VALUES} values of each metric`)
     if (isUnknown && series.length === 0)

@@ -111,20 +111,22 @@ function ImageDialog({ service }: Props) {
   )
 }
 
-function RestartDialog({ service }: Props) {
+/** A forced update restarts a service, and runs a job. */
+export function RestartDialog({ service }: Props) {
   const name = serviceNameOf(service)
+  const isJob = service.JobStatus !== undefined
   const change = ({ TaskTemplate: task, ...spec }: ServiceSpec): ServiceSpec => ({
     ...spec,
     TaskTemplate: { ...task, ForceUpdate: (task?.ForceUpdate ?? 0) + 1 },
   })
   return (
     <ActionDialog
-      title={`Restart ${name}`}
+      title={`${isJob ? 'Run' : 'Restart'} ${name}`}
       command={['essaim', 'service', 'update', '--force', name]}
-      confirm="Restart"
+      confirm={isJob ? 'Run now' : 'Restart'}
       run={() => update(service, change)}
     >
-      <p>Its tasks are replaced as in an update. {CONTAINER_FILES}</p>
+      <p>{isJob ? 'The job runs once more.' : `Its tasks are replaced as in an update. ${CONTAINER_FILES}`}</p>
     </ActionDialog>
   )
 }

@@ -1,4 +1,4 @@
-/** The Stacks page: how do the parts of an application fit together? */
+/** The Stacks page: how are the applications doing? */
 import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { describeUnfinishedStack } from '../../../../src/shared/api-types/release-texts.ts'
@@ -7,7 +7,7 @@ import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href, useParam, useRoute } from '../../app/router.ts'
-import { useServices, useStatus, useVolumes } from '../../data/cluster.ts'
+import { useServices, useStatus } from '../../data/cluster.ts'
 import { useLive, type Live } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
 import {
@@ -28,11 +28,9 @@ import {
   type Column,
   type Description,
 } from '../../ui/index.ts'
-import { Crash } from '../services/crash.tsx'
 import { Containment } from './containment.tsx'
-import { Diagram } from './diagram.tsx'
 import { ConnectDialog, Repository } from './git.tsx'
-import { createGraph } from './graph.ts'
+import { Home } from './home.tsx'
 import { ReleaseDialogs, ReleaseNotice, Releases } from './releases.tsx'
 import { Variables } from './variables.tsx'
 import './stacks.css'
@@ -141,23 +139,17 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   const live = useServices()
   const services = live.data?.filter((service) => serviceStackOf(service) === name) ?? []
   const problems = useStatus().data?.Problems ?? []
-  const volumes = useVolumes().data ?? []
   const { tone, text } = describeStack(services, problems)
   const summary = services.length > 0 && (
     <State tone={tone}>{`${text} · ${formatCount(services.length, 'service')}`}</State>
   )
-  const showParts = () =>
+  const showHome = () =>
     services.length === 0 ? (
       <Empty title="This stack has no services" command={['essaim', 'stack', 'deploy', name]}>
         It was removed, or no release has succeeded yet. The tab Releases says which.
       </Empty>
     ) : (
-      <>
-        {services.map((service) => (
-          <Crash key={service.ID} service={service} />
-        ))}
-        <Diagram graph={createGraph(services, volumes, problems)} />
-      </>
+      <Home stack={name} services={services} problems={problems} />
     )
   return (
     <Page title={name} stack={name} parents={PARENTS} summary={summary}>
@@ -165,7 +157,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       {!showsReleases && <ReleaseNotice stack={name} />}
       <Tabs
         tabs={{
-          '': 'Parts',
+          '': 'Overview',
           releases: 'Releases',
           git: 'Git',
           containment: 'Containment',
@@ -178,7 +170,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       {tab === 'git' && <Repository stack={name} />}
       {tab === 'variables' && <Variables stack={name} />}
       {tab === 'containment' && <Containment stack={name} />}
-      {!OTHER_TABS.includes(tab) && !deploys && <Loaded live={live}>{showParts}</Loaded>}
+      {!OTHER_TABS.includes(tab) && !deploys && <Loaded live={live}>{showHome}</Loaded>}
     </Page>
   )
 }

@@ -34,9 +34,10 @@ const STEP_TONES: Readonly<Record<ReleaseStep['State'], ui.Tone>> = {
   skipped: 'idle',
 }
 
-const linkTo = ({ Stack, Number }: Release): string => href('stacks', Stack, { tab: 'releases', release: Number })
+export const linkTo = ({ Stack, Number }: Release): string =>
+  href('stacks', Stack, { tab: 'releases', release: Number })
 
-function Commit({ release }: { readonly release: Release }) {
+export function Commit({ release }: { readonly release: Release }) {
   if (release.Commit === undefined) return null
   return (
     <span>

@@ -45,8 +45,10 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const { origin, commit, endedAtMs, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
-  const isLive = release.state === ReleaseState.COMPLETE && listReleases(view, release.stack)[0]?.id === release.id
-  const URLs = isLive && showsValues ? listUrls(view, release.stack) : []
+  const all = listReleases(view, release.stack)
+  const isNewestComplete = all.find(({ state }) => state === ReleaseState.COMPLETE)?.id === release.id
+  const isLive = isNewestComplete && all[0]?.id === release.id
+  const URLs = isNewestComplete && showsValues ? listUrls(view, release.stack) : []
   return {
     ...toSummary(release),
     ...(origin === ReleaseOrigin.ROLLBACK && { RollbackTo: release.rollbackTo }),

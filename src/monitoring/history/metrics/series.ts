@@ -42,13 +42,16 @@ interface Sum {
 /** A query is refused beyond this many values of each metric, because they are computed in the event loop. */
 export const MAX_VALUES = 100_000
 
+const TOTAL = { key: 'total', ID: 'total', Name: 'total' }
+
 /** Returns one series for each name, sorted, or undefined if they would have more than `MAX_VALUES`. */
 export function combineSeries(
   nodes: readonly NodeLayers[],
-  query: TimeRange & { readonly by: SeriesKind },
+  query: TimeRange & { readonly by: SeriesKind; readonly total?: boolean | undefined },
   metrics: readonly MetricName[],
 ): readonly Series[] | undefined {
   const sums = new Map<string, Sum>()
+  const keys = new Set<string>()
   const measured = new Set<number>()
   for (const { nodeId, hostname, layers } of nodes) {
     for (const layer of layers) {
@@ -58,8 +61,10 @@ export function combineSeries(
       for (const { name, serviceId, rows } of query.by === 'node' ? layer.series.slice(0, 1) : layer.series) {
         const key = query.by === 'node' ? nodeId : name
         const ID = query.by === 'service' ? serviceId : key
-        const sum = sums.get(key) ?? { ID, Name: query.by === 'node' ? hostname : name, amounts: new Map() }
-        if (sums.set(key, sum).size * countPoints(query) > MAX_VALUES) return undefined
+        if (keys.add(key).size * countPoints(query) > MAX_VALUES) return undefined
+        const identity = query.total ? TOTAL : { key, ID, Name: query.by === 'node' ? hostname : name }
+        const sum = sums.get(identity.key) ?? { ID: identity.ID, Name: identity.Name, amounts: new Map() }
+        sums.set(identity.key, sum)
         for (const [startMs = 0, ...amounts] of rows) {
           const nodeMs = steps.get(startMs) ?? 0
           // A task that ran for half of a step adds half to its service, but has its full level in its own series.

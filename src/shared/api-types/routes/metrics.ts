@@ -6,6 +6,8 @@ import { between, FLAG, INTEGER, NUMBER, TEXT, TEXTS, type Infer, type RouteTabl
 export const SeriesParameters = z.object({
   /** The reply has one series for each object of this kind. */
   by: z._default(z.enum(SERIES_KINDS), 'service'),
+  /** Adds the series up to one, with the name `total`. */
+  total: z.optional(FLAG),
   /** Name or id. Not with `by=node`. */
   service: z.optional(TEXT),
   /** Not with `by=node`. */

@@ -1,0 +1,170 @@
+/** The first tab of a stack: is the application well, and which version runs? */
+import type { AccessLogEntry } from '../../../../src/shared/api-types/http.ts'
+import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import type { Service } from '../../../../src/shared/api-types/swarm.ts'
+import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { href, navigate, useParam } from '../../app/router.ts'
+import { useVolumes } from '../../data/cluster.ts'
+import { useLive } from '../../data/live.ts'
+import { useMay } from '../../data/user.ts'
+import { UsagePlots } from '../../plots/usage-plots.tsx'
+import * as ui from '../../ui/index.ts'
+import { useLogFeed } from '../logs/lines.ts'
+import { RestartDialog } from '../services/actions.tsx'
+import { Crash } from '../services/crash.tsx'
+import { formatRisk } from '../volumes/safety.ts'
+import { useReleases } from './data.ts'
+import { Diagram } from './diagram.tsx'
+import { createGraph } from './graph.ts'
+import { Commit, linkTo } from './releases.tsx'
+
+const RECENT_REQUESTS = 10
+const RECENT_LINES = 12
+
+interface StackProps {
+  readonly stack: string
+}
+
+interface HomeProps extends StackProps {
+  readonly services: readonly Service[]
+  readonly problems: readonly Problem[]
+}
+
+const linkToLogs = (stack: string, at?: number): string => href('logs', '', { stack, at })
+
+export function Home({ stack, services, problems }: HomeProps) {
+  const volumes = useVolumes().data ?? []
+  const mayDeploy = useMay('deployer')
+  return (
+    <>
+      <RunningRelease stack={stack} />
+      {services.map((service) => (
+        <Crash key={service.ID} service={service} />
+      ))}
+      <Diagram graph={createGraph(services, volumes, problems)} />
+      <UsagePlots by="stack" name={stack} onPick={(atMs) => navigate(linkToLogs(stack, atMs))} />
+      {mayDeploy && <FailedRequests stack={stack} />}
+      <RecentLogs stack={stack} />
+      <Data volumes={volumes.filter(({ Labels, InUse }) => InUse && Labels[STACK_LABEL] === stack)} />
+      <Schedules services={services.filter(({ ScheduleStatus }) => ScheduleStatus)} />
+    </>
+  )
+}
+
+function RunningRelease({ stack }: StackProps) {
+  const release = useReleases(stack).data?.find(({ State }) => State === 'complete')
+  if (release === undefined) return null
+  const links = release.URLs?.map((url) => (
+    <a key={url} href={url} target="_blank" rel="noreferrer">
+      {url}
+    </a>
+  ))
+  const facts = {
+    Site: links && <span class="row">{links}</span>,
+    Version: (
+      <span class="row">
+        <a href={linkTo(release)}>Release {release.Number}</a>
+        <span>
+          <ui.Ago at={release.CreatedAt} />
+          {release.User && ` by ${release.User}`}
+        </span>
+      </span>
+    ),
+    Commit: release.Commit && <Commit release={release} />,
+  }
+  return <ui.Facts facts={facts} />
+}
+
+function FailedRequests({ stack }: StackProps) {
+  const { data, error } = useLive('GET /http/errors/{stack}', {
+    params: { stack },
+    query: { tail: RECENT_REQUESTS },
+    everyMs: 30_000,
+  })
+  const rows = data?.Entries.toReversed() ?? []
+  const warnings = error ? [error.message] : (data?.Warnings ?? [])
+  if (rows.length + warnings.length === 0) return null
+  const columns: readonly ui.Column<AccessLogEntry>[] = [
+    { title: 'When', cell: ({ Time }) => <a href={linkToLogs(stack, Date.parse(Time))}>{ui.formatTime(Time)}</a> },
+    { title: 'Request', cell: ({ Method, URL }) => <code>{`${Method} ${URL}`}</code> },
+    { title: 'Status', number: true, cell: ({ Status }) => Status },
+    { title: 'Duration', number: true, wideOnly: true, cell: ({ DurationMs }) => `${DurationMs} ms` },
+  ]
+  const summary = ['each time leads to the logs of that moment', ...warnings].map(ui.formatSentence).join(' ')
+  return (
+    <ui.Section title="Failed and slow requests" summary={summary}>
+      <ui.Table label="Requests" columns={columns} rows={rows} rowKey={(entry) => JSON.stringify(entry)} />
+    </ui.Section>
+  )
+}
+
+function RecentLogs({ stack }: StackProps) {
+  const { page } = useLogFeed({ stack: [stack] }, undefined, false)
+  const lines = page.lines.slice(-RECENT_LINES).map(({ Service, Text }) => `${Service} | ${Text}`)
+  const search = (
+    <a class="button" href={linkToLogs(stack)}>
+      Search
+    </a>
+  )
+  return (
+    <ui.Section title="Recent logs" summary={page.error && ui.formatSentence(page.error.message)} actions={search}>
+      {lines.length > 0 && <ui.LastLines label="The last lines of all services" lines={lines} />}
+      {lines.length === 0 && !page.isLoading && <p class="muted">No lines were found.</p>}
+    </ui.Section>
+  )
+}
+
+const VOLUME_COLUMNS: readonly ui.Column<SwarmVolume>[] = [
+  { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
+  { title: 'Protection', cell: formatRisk },
+  { title: 'Size', number: true, wideOnly: true, cell: ({ Size }) => Size >= 0 && ui.formatBytes(Size) },
+]
+
+function Data({ volumes }: { readonly volumes: readonly SwarmVolume[] }) {
+  if (volumes.length === 0) return null
+  return (
+    <ui.Section title="Data">
+      <ui.Table label="Volumes" columns={VOLUME_COLUMNS} rows={volumes} rowKey={({ ID }) => ID} />
+    </ui.Section>
+  )
+}
+
+const SCHEDULE_COLUMNS: readonly ui.Column<Service>[] = [
+  { title: 'Job', cell: (job) => <a href={href('services', ui.serviceNameOf(job))}>{ui.serviceNameOf(job)}</a> },
+  { title: 'Schedule', wideOnly: true, cell: ({ ScheduleStatus }) => <code>{ScheduleStatus?.Schedule}</code> },
+  {
+    title: 'Last run',
+    cell: ({ ScheduleStatus: status }) => (status?.LastRun ? <ui.Ago at={status.LastRun} /> : 'Never'),
+  },
+  {
+    title: 'Next run',
+    wideOnly: true,
+    cell: ({ ScheduleStatus: status }) => status?.NextRun && ui.formatTime(status.NextRun),
+  },
+  {
+    title: '',
+    number: true,
+    cell: ({ ID, ScheduleStatus }) =>
+      ScheduleStatus?.Running ? (
+        <ui.State tone="busy">Running</ui.State>
+      ) : (
+        <ui.ActionButton action="run" target={ID} role="deployer" class="small">
+          Run now
+        </ui.ActionButton>
+      ),
+  },
+]
+
+function Schedules({ services }: Pick<HomeProps, 'services'>) {
+  const [action] = useParam('action')
+  const [target] = useParam('target')
+  const chosen = services.find(({ ID }) => ID === target)
+  if (services.length === 0) return null
+  return (
+    <ui.Section title="Schedules">
+      <ui.Table label="Scheduled jobs" columns={SCHEDULE_COLUMNS} rows={services} rowKey={({ ID }) => ID} />
+      {action === 'run' && chosen && <RestartDialog service={chosen} />}
+    </ui.Section>
+  )
+}
