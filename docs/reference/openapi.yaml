@@ -1275,6 +1275,30 @@ paths:
                 format: binary
         default:
           $ref: "#/components/responses/Error"
+  /nodes/{id}/dependents:
+    get:
+      operationId: getNodesByIdDependents
+      tags:
+        - nodes
+      description: Lists what depends on a node besides its tasks and volumes.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/NodeDependent"
+        default:
+          $ref: "#/components/responses/Error"
   /nodes/{id}/forecast:
     get:
       operationId: getNodesByIdForecast
@@ -4214,6 +4238,23 @@ components:
         - Number
         - Origin
         - State
+    NodeDependent:
+      type: object
+      properties:
+        Kind:
+          type: string
+          enum:
+            - visitors
+            - clients
+            - backups
+            - restore-points
+        Text:
+          type: string
+          description: What it is, and what to do.
+      required:
+        - Kind
+        - Text
+      description: Something that a drain does not move, and that fails while the machine is off.
     NodeEvent:
       type: string
       enum:
@@ -4780,8 +4821,7 @@ components:
           items:
             type: string
         URLs:
-          description: Where visitors reach the stack, at most 10. Only for its newest release, if that is complete, and not for
-            viewers.
+          description: Where visitors reach the stack, at most 10. Only for its newest complete release, and not for viewers.
           type: array
           items:
             type: string

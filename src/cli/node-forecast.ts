@@ -1,5 +1,6 @@
 /** Shows what a drain or a failure of a node would do. */
 import type { NodeEvent, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
+import { hasClass } from '../shared/base/errors.ts'
 import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { renderTable } from './output/table.ts'
@@ -18,11 +19,30 @@ export async function showForecast(cli: Cli, { ID, Description }: NodeObject, ev
       volume.Size < 0 ? '' : formatSize(volume.Size),
       formatOutcome(volume),
     ]),
+    await formatDependents(cli, { ID, Description }),
     KeepsMajority ? '' : `While ${toTerminalLine(Description.Hostname)} is off, the managers have no majority.\n`,
     `${waiting.length === 0 ? 'No task would have to wait' : `These would be down: ${waiting.join(', ')}`}. Nothing was changed.\n`,
   ]
   cli.stdout.write(parts.filter((part) => part !== '').join('\n'))
   return waiting.length === 0 ? 0 : 1
+}
+
+/** Returns lines that say what fails while the machine is off, besides its tasks and volumes; '' if nothing does. */
+export async function formatDependents(
+  cli: Cli,
+  { ID, Description }: Pick<NodeObject, 'ID' | 'Description'>,
+): Promise<string> {
+  const dependents = await cli
+    .client()
+    .call('GET /nodes/{id}/dependents', { params: { id: ID } })
+    .catch((error: unknown) => {
+      // Managers of version 0.2.0 do not have the route.
+      if (hasClass(error, 'not-found')) return []
+      throw error
+    })
+  if (dependents.length === 0) return ''
+  const lines = [`This still depends on ${Description.Hostname}:`, ...dependents.map(({ Text }) => `- ${Text}`)]
+  return lines.map((line) => `${toTerminalLine(line)}\n`).join('')
 }
 
 function formatTable<T>(head: readonly string[], items: readonly T[], toRow: (item: T) => readonly string[]): string {

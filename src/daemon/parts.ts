@@ -27,6 +27,7 @@ import * as local from './wiring/engine.ts'
 import { createLogPart } from './wiring/logs.ts'
 import type { MachineFacts } from './wiring/machine.ts'
 import { createMachinesPart } from './wiring/machines.ts'
+import { createDependentsPart } from './wiring/node-dependents.ts'
 import { createPortAnswers } from './wiring/open-ports.ts'
 import { createReleaseImagesPart } from './wiring/release-images.ts'
 import { createUsagePart } from './wiring/metrics.ts'
@@ -202,6 +203,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     createVolumeMoves(basics, parts),
     createDataAnswers(basics, parts),
     createPortAnswers(parts),
+    createDependentsPart({ ...parts, clock }),
     createDatabaseUpgrades(basics, {
       ...parts,
       disk: volumes.cluster,

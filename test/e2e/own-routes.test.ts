@@ -209,6 +209,8 @@ testRoutes('monitoring', async () => {
 })
 
 testRoutes('machines', async () => {
+  const dependents = await client.call('GET /nodes/{id}/dependents', { params: { id: 'm1' } })
+  assert.doesNotMatch(JSON.stringify(dependents), /could not be checked/)
   await client.call('GET /nodes/{id}/forecast', { params: { id: 'm1' }, query: { event: 'drain' } })
   await client.call('POST /swarm/probe', { body: { Address: manager.address, Ports: ['2377/tcp', '1/tcp'] } })
   await client.call('POST /system/probe')

@@ -169,10 +169,8 @@ const drain: CommandSpec = {
     const { awaitDrain } = await import('../swarm-volumes.ts')
     const params = { id: await nodeReference(cli.client(), reference) }
     const node = await cli.client().call('GET /nodes/{id}', { params })
-    if (dryRun === true) {
-      const { showForecast } = await import('../node-forecast.ts')
-      return await showForecast(cli, node, failure === true ? 'failure' : 'drain')
-    }
+    const { formatDependents, showForecast } = await import('../node-forecast.ts')
+    if (dryRun === true) return await showForecast(cli, node, failure === true ? 'failure' : 'drain')
     const { ID, Description } = node
     const name = Description.Hostname
     const tasks = await listTasks(cli, { node: [ID] })
@@ -188,6 +186,8 @@ const drain: CommandSpec = {
         Unmovable || (Users.length === 0 ? 'no service uses it' : `it belongs to ${Users.join(', ')} on this node`)
       cli.stdout.write(`volume ${Name} stays: ${why}\n`)
     }
+    const dependents = await formatDependents(cli, node)
+    cli.stdout.write(dependents)
     const waiting = [...new Set(staying.filter(({ MustMove }) => MustMove).flatMap(({ Users }) => Users))]
     if (waiting.length === 0) waiting.push(...(await listHomeless(cli, tasks)))
     if (waiting.length > 0)
@@ -195,7 +195,8 @@ const drain: CommandSpec = {
         'volumes-stay',
         `node ${name} runs no tasks and may be switched off, but these wait until it is active again: ${waiting.join(', ')}`,
       )
-    cli.stdout.write(`Node ${name} may be switched off.${await formatQuorumWarning(cli, ID)}\n`)
+    const subject = dependents === '' ? 'Node' : 'When you have dealt with that, node'
+    cli.stdout.write(`${subject} ${name} may be switched off.${await formatQuorumWarning(cli, ID)}\n`)
     return 0
   },
 }

@@ -140,21 +140,25 @@ export function DrainProgress({ node }: { readonly node: Node }) {
   const tasks = useTasks().data
   const volumes = useVolumes().data?.filter(({ NodeID }) => NodeID === node.ID)
   const forecast = useForecast(node, 'drain').data
-  if (tasks === undefined || volumes === undefined || forecast === undefined) return null
+  const dependents = useLive('GET /nodes/{id}/dependents', { params: { id: node.ID }, everyMs: 30_000 }).data
+  if (!tasks || !volumes || !forecast || !dependents) return null
   const left = listLiving(tasks, node).length
   const leaving = volumes.filter(({ MustMove, Unmovable, Operation }) => Operation !== null || (MustMove && !Unmovable))
   const stuck = volumes.filter(({ Unmovable }) => Unmovable !== '')
   const isDone = left === 0 && leaving.length === 0
   return (
     <div role="status" class="column">
-      <Notice tone={stuck.length > 0 ? 'warning' : isDone ? 'ok' : 'busy'}>
+      <Notice tone={stuck.length + dependents.length > 0 ? 'warning' : isDone ? 'ok' : 'busy'}>
         <p>
           <strong>
             {isDone
-              ? 'The drain is complete. The machine may be switched off.'
+              ? `The drain is complete. The machine may be switched off${dependents.length > 0 ? ' when you have dealt with this:' : '.'}`
               : `Do not switch it off yet: ${formatCount(left, 'task')} and ${formatCount(leaving.length, 'volume')} are still leaving.`}
           </strong>
         </p>
+        {dependents.map(({ Kind, Text }) => (
+          <p key={Kind}>{formatSentence(Text)}</p>
+        ))}
         {[...leaving, ...stuck].map(({ ID, Name, Status, Unmovable, Users }) => (
           <p key={ID}>
             Volume {Name}: {Status || 'its move is starting'}.{' '}

@@ -43,7 +43,17 @@ export const NodeForecast = z.object({
 })
 export type NodeForecast = Infer<typeof NodeForecast>
 
+/** Something that a drain does not move, and that fails while the machine is off. */
+export const NodeDependent = z.object({
+  Kind: z.enum(['visitors', 'clients', 'backups', 'restore-points']),
+  /** What it is, and what to do. */
+  Text: TEXT,
+})
+export type NodeDependent = Infer<typeof NodeDependent>
+
 export const FORECAST_ROUTES = {
+  /** Lists what depends on a node besides its tasks and volumes. */
+  'GET /nodes/{id}/dependents': { role: 'admin', reply: z.array(NodeDependent) },
   /** Says what a drain or a failure of a node would do, and changes nothing. */
   'GET /nodes/{id}/forecast': { role: 'admin', query: z.object({ event: NodeEvent }), reply: NodeForecast },
 } satisfies RouteTable

@@ -341,7 +341,7 @@ export const Release = z.object({
   LastLines: z.optional(TEXTS),
   /** Its images that neither a reachable node nor a backup has. A rollback to it would fail. */
   LostImages: z.optional(TEXTS),
-  /** Where visitors reach the stack, at most 10. Only for its newest release, if that is complete, and not for viewers. */
+  /** Where visitors reach the stack, at most 10. Only for its newest complete release, and not for viewers. */
   URLs: z.optional(TEXTS),
   /** Sentences about the result: a database that stays, migrations that have run, too few requests to judge by. */
   Notes: TEXTS,
