@@ -61,6 +61,12 @@ function findTimeOfDay(text: string, nowMs: number, since: string | undefined): 
   return isLater ? date.getTime() : date.setDate(date.getDate() + 1)
 }
 
+/** Converts a time of day to RFC 3339, because only the client knows its time zone. Returns any other text unchanged. */
+export function resolveTimeOfDay(text: string | undefined, nowMs: number): string | undefined {
+  if (text === undefined || !TIME_OF_DAY.test(text)) return text
+  return new Date(findTimeOfDay(text, nowMs, undefined)).toISOString().replace('.000', '')
+}
+
 /**
  * Converts a time to the engine's format (seconds.nanoseconds). Accepts an age (`42m`, `3d`), an RFC 3339 time, a date, a
  * time of day, or seconds since the epoch.

@@ -6,6 +6,7 @@ import { humanDuration } from '../shared/base/units.ts'
 import { titleOf, withProgress } from './backup-progress.ts'
 import type { Cli, ExitStatus, OptionSpec, OptionValues } from './command.ts'
 import { confirmed } from './confirm.ts'
+import { resolveTimeOfDay } from './values.ts'
 
 export const RESTORE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
@@ -35,7 +36,14 @@ export async function restoreVolumes(
   // With an unset shell variable, `--as` would replace the live data.
   const empty = ['as', 'at', 'point'].find((flag) => [options[flag]].flat().includes(''))
   if (empty !== undefined) throw invalidArgument('bad-restore', `--${empty} must not be empty`)
-  const wanted = { ...chosen, At: at, As: as, Node: node, Stack: stack, Keep: options['keep'] as string[] | undefined }
+  const wanted = {
+    ...chosen,
+    At: resolveTimeOfDay(at, cli.now()),
+    As: as,
+    Node: node,
+    Stack: stack,
+    Keep: options['keep'] as string[] | undefined,
+  }
   const asks = cli.stdin.isTTY && options['yes'] !== true && as === undefined
   const body = asks ? await askAbout(cli, wanted) : wanted
   if (body === undefined) {

@@ -114,7 +114,14 @@ async function run(
   const applies = (subject: BackupSubject): boolean => obstacleOf(subject) === undefined
   const names = ctx.query.volume
   if (command === 'remove' && names.length === 0) throw invalidArgument('bad-parameter', 'name at least one volume')
-  const chosen = names.length === 0 ? Items.filter(applies) : names.map((name) => findSubject(Items, name, applies))
+  const stackOf = ({ Repository }: BackupSubject): string => ownerOf(items.get(Repository)?.repository?.volume?.labels)
+  const findNamed = (name: string): readonly BackupSubject[] => {
+    // One word must not delete the backups of a whole stack.
+    const mayBeStack = command !== 'remove' && name !== '' && Items.every(({ Name }) => Name !== name)
+    const ofStack = mayBeStack ? Items.filter((subject) => stackOf(subject) === name && applies(subject)) : []
+    return ofStack.length > 0 ? ofStack : [findSubject(Items, name, applies)]
+  }
+  const chosen = names.length === 0 ? Items.filter(applies) : [...new Set(names.flatMap(findNamed))]
   const other = chosen.find((subject) => !applies(subject))
   if (other) throw failedPrecondition('no-backup', `volume ${other.Name} ${obstacleOf(other) ?? ''}`)
   const repositories = chosen.map(({ Repository }) => Repository)

@@ -10,6 +10,7 @@ import { renderListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { LIST_FORMAT, NO_PROMPT } from '../shared-options.ts'
 import { inSeconds, RESTORE_OPTIONS, restoreVolumes } from '../volume-restore.ts'
+import { resolveTimeOfDay } from '../values.ts'
 
 const CREDENTIAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '--ca-cert <file>', help: "Certificate authority of the target's HTTPS server" },
@@ -209,7 +210,7 @@ async function runJobs(
 const now: CommandSpec = {
   name: 'now',
   arguments: '[volume...]',
-  help: "Back up all volumes or the named ones, and the cluster's state, and wait for the result",
+  help: "Back up all volumes, or the named volumes or stacks, and the cluster's state, and wait for the result",
   run: (cli, volumes) => runJobs(cli, 'save', volumes, () => 'backed up'),
 }
 
@@ -268,7 +269,10 @@ const restore: CommandSpec = {
   arguments: '[volume...]',
   help: 'Restore volumes, or a whole cluster on a machine that is in none',
   options: [
-    { flags: '--at <time>', help: 'Use the newest backup up to this time (2027-01-31T03:00:00Z, or 36h for "ago")' },
+    {
+      flags: '--at <time>',
+      help: 'Use the newest backup up to this time (10:52, 2027-01-31T03:00:00Z, or 36h for "ago")',
+    },
     { flags: '--cluster', help: 'Restore services, secrets, certificates, images and volumes of a lost cluster' },
     { flags: '--no-volumes', help: 'With --cluster: Restore only the state and the images' },
     ...RESTORE_OPTIONS,
@@ -292,7 +296,7 @@ async function restoreCluster(cli: Cli, options: OptionValues): Promise<number> 
   const body = {
     ...toTarget(cli, text(options, 'from'), options),
     RecoveryKey: readFile(options, 'keyFile'),
-    At: text(options, 'at'),
+    At: resolveTimeOfDay(text(options, 'at'), cli.now()),
     NoVolumes: options['volumes'] === false,
     ListenAddr: text(options, 'listenAddr'),
     AdvertiseAddr: text(options, 'advertiseAddr'),

@@ -37,7 +37,10 @@ export const restore: CommandSpec = {
   arguments: '<volume...>',
   help: 'Restore volumes from restore points or backups, or bring removed ones back (Essaim only)',
   options: [
-    { flags: '--at <time>', help: 'Use the newest data up to this time (2027-01-31T03:00:00Z, or 10m for "ago")' },
+    {
+      flags: '--at <time>',
+      help: 'Use the newest data up to this time (10:52, 2027-01-31T03:00:00Z, or 10m for "ago")',
+    },
     {
       flags: '--point <id>',
       list: true,

@@ -89,7 +89,7 @@ export function parsePreference(text: string): Json {
 }
 
 export function parseMode(flags: Flags): Json {
-  const mode = flags.text('mode') ?? 'replicated'
+  const mode = flags.text('mode') ?? (flags.text('schedule') ? 'replicated-job' : 'replicated')
   const replicas = flags.integer('replicas')
   const concurrent = flags.integer('max-concurrent')
   if (replicas !== undefined && mode.startsWith('global'))

@@ -13,6 +13,7 @@ import { copyOutput, copyStreams, followWindowSize } from '../container/terminal
 import { Flags } from '../parse/given-flags.ts'
 import { formatAge, inSeconds } from '../volume-restore.ts'
 import { checkName } from './options.ts'
+import { resolveTimeOfDay } from '../values.ts'
 
 /** Docker's default begins with Ctrl-P, which shells need for their history. These keys end the command. */
 const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
@@ -44,7 +45,7 @@ export const stackRunCommand: CommandSpec = {
     checkName(name)
     const Tty = options['tty'] !== false && [cli.stdin, cli.stdout].every(({ isTTY }) => isTTY)
     const Cmd = words[0] === '--' ? words.slice(1) : words
-    const body = { ...toOverrides(new Flags(options), cli.env), Service, Cmd, Tty }
+    const body = { ...toOverrides(new Flags(options), cli), Service, Cmd, Tty }
     const { ID, DataTime, RunsServer } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
     if (DataTime)
       cli.stderr.write(`Using a copy of the data as of ${inSeconds(DataTime)}, ${formatAge(DataTime, cli.now())}.\n`)
@@ -59,12 +60,12 @@ export const stackRunCommand: CommandSpec = {
   },
 }
 
-function toOverrides(flags: Flags, env: NodeJS.ProcessEnv): Omit<StackRunRequest, 'Service'> {
+function toOverrides(flags: Flags, cli: Cli): Omit<StackRunRequest, 'Service'> {
   const entrypoint = flags.text('entrypoint')
   return {
     Entrypoint: entrypoint === '' ? [''] : splitWords(entrypoint ?? '', '--entrypoint'),
-    Env: (flags.list('env') ?? []).flatMap((entry) => envEntry(entry, env)),
-    At: flags.text('at'),
+    Env: (flags.list('env') ?? []).flatMap((entry) => envEntry(entry, cli.env)),
+    At: resolveTimeOfDay(flags.text('at'), cli.now()),
     User: flags.text('user') ?? '',
     WorkingDir: flags.text('workdir') ?? '',
   }

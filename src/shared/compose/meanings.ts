@@ -72,6 +72,21 @@ const job: Meaning = (service, name, { services }) => {
   }
 }
 
+/** A service with a schedule can only be a job. One that runs as a server is refused later, because its mode would change. */
+const scheduledJob: Meaning = (service) => {
+  const { mode, labels } = tree(service['deploy'])
+  if (mode !== undefined || !('essaim.schedule' in parseLabels(labels))) return undefined
+  return {
+    key: 'deploy',
+    change: 'become a job that runs on its schedule',
+    keys: {
+      ...withDeploy(service, { mode: 'replicated-job' }),
+      healthcheck: service['healthcheck'] ?? { disable: true },
+    },
+    isNewTo: () => false,
+  }
+}
+
 const words =
   (key: string, field: string): Meaning =>
   (service, name, { warn }) => {
@@ -153,6 +168,7 @@ export function withRunningNumbers({ running, mayChange }: Conversion, name: str
 /** In this order: a command is split before it becomes the entrypoint. */
 export const SERVICE_MEANINGS: readonly Meaning[] = [
   job,
+  scheduledJob,
   words('command', 'Args'),
   words('entrypoint', 'Command'),
   emptyEntrypoint,

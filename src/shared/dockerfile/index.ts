@@ -27,5 +27,5 @@ export {
   type BuildInputs,
   type FileOrigin,
 } from './plan.ts'
-export { parseDockerfile, parseTriggers, type Dockerfile, type Stage } from './stages.ts'
+export { listExposed, parseDockerfile, parseTriggers, type Dockerfile, type Stage } from './stages.ts'
 export type { Escape } from './words.ts'

@@ -96,3 +96,18 @@ export function findTarget(stages: readonly Stage[], target: string): number {
     `target stage "${target}" could not be found (${names.length === 0 ? 'no stage has a name' : `there are: ${names.join(', ')}`})`,
   )
 }
+
+/**
+ * Returns the words of the EXPOSE instructions of a target, and of the stages that it is based on. Variables are not expanded.
+ *
+ * @throws invalid-argument `no-such-target`
+ */
+export function listExposed({ stages }: Dockerfile, target: string): readonly string[] {
+  const collect = (index: number | undefined): readonly string[] => {
+    const stage = stages[index ?? -1]
+    if (index === undefined || stage === undefined) return []
+    const own = stage.instructions.flatMap((instruction) => (instruction.is === 'EXPOSE' ? instruction.words : []))
+    return [...collect(stageNamed(stages, stage.from.base, index, false)), ...own]
+  }
+  return collect(findTarget(stages, target))
+}

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseInstant } from '../../../src/cli/values.ts'
+import { parseInstant, resolveTimeOfDay } from '../../../src/cli/values.ts'
 
 const at = (day: number, hours: number, minutes = 0): number => new Date(2026, 5, day, hours, minutes).getTime()
 const inSeconds = (ms: number): string => String(ms / 1_000)
@@ -18,4 +18,9 @@ test('a date and a time may have a space between them', () => {
 test('a time of day that ends a period is the first such time after its beginning', () => {
   assert.equal(parseInstant('16:00', at(10, 15), inSeconds(at(10, 14))), inSeconds(at(10, 16)))
   assert.equal(parseInstant('1:00', at(10, 15), inSeconds(at(7, 23))), inSeconds(at(8, 1)))
+})
+
+test('a restore gets a time of day with its date and zone, and other forms as they are', () => {
+  assert.equal(Date.parse(resolveTimeOfDay('10:52', at(10, 15))!), at(10, 10, 52))
+  assert.equal(resolveTimeOfDay('10m', at(10, 15)), '10m')
 })

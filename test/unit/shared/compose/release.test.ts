@@ -559,3 +559,20 @@ describe('the contexts of a build', () => {
       )
   })
 })
+
+describe('what is unambiguous may be left out', () => {
+  test("a route gets the only port that its Dockerfile's target exposes", () => {
+    const findPort = (Dockerfile: string): unknown => {
+      const { Spec } = serviceOf(release(web(`build: .\n${ROUTE}`), {}, { ...FILES, Dockerfile }))
+      return (Spec['Labels'] as Record<string, string>)['traefik.http.services.web-shop.loadbalancer.server.port']
+    }
+    assert.equal(findPort('FROM a AS base\nEXPOSE 3000/tcp 53/udp\nFROM base AS dev\nEXPOSE 9229\nFROM base'), '3000')
+    for (const ports of ['80 443', '$PORT', '80-90'])
+      assert.throws(() => findPort(`FROM a\nEXPOSE ${ports}`), /add expose/)
+  })
+
+  test('a service with a schedule is a job', () => {
+    const service = serviceOf(release(web("deploy: { labels: { essaim.schedule: '@daily' } }")))
+    assert.ok(at(service, 'Spec.Mode.ReplicatedJob'))
+  })
+})
