@@ -43,9 +43,9 @@ scenario('a second replica of a database waits, and service ps and status name t
   await taskSays(
     m1,
     'shop_db',
-    /^database in use by shop_db\.1: .* volume ledger-data; .*"docker service scale shop_db=1"/,
+    /^database in use by shop_db\.1: .* volume ledger-data; .*"essaim service scale shop_db=1"/,
   )
-  assert.match((await tryEssaim(m1, 'status')).stdout.replaceAll(/\s+/g, ' '), /docker service scale shop_db=1/)
+  assert.match((await tryEssaim(m1, 'status')).stdout.replaceAll(/\s+/g, ' '), /essaim service scale shop_db=1/)
   await stack.check(database)
 })
 
@@ -59,7 +59,7 @@ scenario('a container that a user starts is refused as a second server, but not 
 
 scenario('a renamed service waits until the old one is removed, also with another image and arguments', async () => {
   await stack.apply({ changes: ['name', 'image', 'args', 'sidecar', 'order'], client: 'docker', mode: 'deploy' })
-  await taskSays(m1, 'shop_postgres', /^database in use by shop_db\.1: .*"docker service rm shop_db"/)
+  await taskSays(m1, 'shop_postgres', /^database in use by shop_db\.1: .*"essaim service rm shop_db"/)
   await runningTask(cluster, m1, 'shop_backup')
   await stack.check(database)
   // Its earlier version cannot start either, so going back does not wait for it.

@@ -195,9 +195,9 @@ async function remove(ctx: RouteCall<'DELETE /users/{id}'>, deps: UserRouteDeps)
 
 const listKnownSecrets = (name: string): readonly string[] => [
   `${name} was an admin, and so root on every node. The links that ${name} made for others have ended. Rotate what ${name} could read:`,
-  '- the join tokens: "docker swarm join-token --rotate worker", and the same for manager',
-  '- the unlock key, if autolock is on: "docker swarm unlock-key --rotate"',
-  '- the root certificate: "docker swarm ca --rotate"',
+  '- the join tokens: "essaim swarm join-token --rotate worker", and the same for manager',
+  '- the unlock key, if autolock is on: "essaim swarm unlock-key --rotate"',
+  '- the root certificate: "essaim swarm ca --rotate"',
   '- secrets, the variables of stacks, registry logins, webhooks, the URLs of alerts, and the login and recovery key of backups',
   `- the keys that ${name} made for other users and that are left: find them with "essaim audit --user ${name}", and run "essaim key rm"`,
 ]

@@ -244,7 +244,7 @@ export class UserImages {
     try {
       await this.#collect(user, control, ctx.signal)
       if (this.#own(user).length >= MAX_IMAGES)
-        throw refusal(user, '', `have more than ${MAX_IMAGES} images`, { advice: 'remove some with "docker rmi"' })
+        throw refusal(user, '', `have more than ${MAX_IMAGES} images`, { advice: 'remove some with "essaim rmi"' })
       const { sink, end } = progressTo(ctx)
       const prefix = loadedPrefix(user)
       await this.#images.load(ctx.bodyStream, {
@@ -262,7 +262,7 @@ export class UserImages {
   #quota(user: StoredUser): Allowance {
     const { imageBytes } = limitsOf(user)
     const sizes = this.#counted(user).map(({ Size, RepoTags }) => Size + QUOTA_BYTES_PER_NAME * (1 + RepoTags.length))
-    const action = `load more than ${Math.round(imageBytes / 2 ** 20)} MiB of images, unless it removes some with "docker rmi"`
+    const action = `load more than ${Math.round(imageBytes / 2 ** 20)} MiB of images, unless it removes some with "essaim rmi"`
     return new Allowance(imageBytes - sizes.reduce((sum, size) => sum + size, 0), () =>
       refusal(user, '', action, { option: '--limit-images SIZE' }),
     )

@@ -30,7 +30,7 @@ export function formatOtherCopy(task: Task, { source }: DataPlace): string {
 function formatConsent({ serviceAnnotations }: Task): string {
   const { name = '', labels = {} } = serviceAnnotations ?? {}
   const inRelease = STACK_LABEL in labels ? `deploy with --confirm other-data:${name}, or ` : ''
-  return `${inRelease}run "docker service update --label-add essaim.volume.move=empty ${name}"`
+  return `${inRelease}run "essaim service update --label-add essaim.volume.move=empty ${name}"`
 }
 
 /** @param files their place and major version, and the major version of the image's program */

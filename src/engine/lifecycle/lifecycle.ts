@@ -71,7 +71,7 @@ export class Lifecycle {
       throw conflict(
         'task-is-over',
         `cannot start container ${container.id}: its task has ended, and the service runs another in its place; ` +
-          '"docker service update --force" starts new tasks',
+          '"essaim service update --force" starts new tasks',
       )
     if (this.#context.retries.has(toRetryKey('clean up', container.id))) await this.release(container)
     // A task that waits for another server tries again and again.

@@ -34,7 +34,7 @@ export function credentialIn(view: ReadView, secretName: string): string {
   if (secretName === '') return ''
   const data = view.byName('secret', secretName)[0]?.spec?.data
   if (!data)
-    throw invalidArgument('secret-not-found', `secret ${secretName} not found: create it with "docker secret create"`)
+    throw invalidArgument('secret-not-found', `secret ${secretName} not found: create it with "essaim secret create"`)
   return data.toString().trim()
 }
 

@@ -51,7 +51,7 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
       await store.update((view) => {
         const cluster = view.cluster()
         if (cluster === undefined || (request.enabled && findIngress(view) === undefined)) {
-          const command = 'docker network create --driver overlay --ingress ingress'
+          const command = 'essaim network create --driver overlay --ingress ingress'
           throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
         }
         const http = changed(view, request)

@@ -248,7 +248,7 @@ function checkLabels(view: WriteView, service: Service): readonly string[] {
 function requireIngress(view: ReadView, service: Service): void {
   if (needsIngress(service) && findIngress(view) === undefined) {
     throw failedPrecondition('no-ingress', 'service needs ingress network, but no ingress network is present', {
-      hint: 'run "docker network create --driver overlay --ingress ingress"',
+      hint: 'run "essaim network create --driver overlay --ingress ingress"',
     })
   }
 }

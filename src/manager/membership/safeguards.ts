@@ -25,7 +25,7 @@ export function demotionRefusal(
   const otherVoters = members.filter((other) => other.voter && other.nodeId !== node.id).length
   if (others.length === 0 || (member?.voter === true && otherVoters === 0)) {
     return failedPrecondition('last-manager', 'attempting to demote the last manager of the swarm', {
-      hint: 'first make another node a manager with "docker node promote"',
+      hint: 'first make another node a manager with "essaim node promote"',
     })
   }
   if (member?.voter === true && !removalKeepsQuorum(members, member.raftId)) return quorumLoss()
@@ -34,7 +34,7 @@ export function demotionRefusal(
 
 export function quorumLoss(): EssaimError {
   return failedPrecondition('quorum-loss', "can't remove member from the raft: this would result in a loss of quorum", {
-    hint: 'too few managers would be reachable; first start or demote those that "docker node ls" shows as unreachable',
+    hint: 'too few managers would be reachable; first start or demote those that "essaim node ls" shows as unreachable',
   })
 }
 
@@ -50,7 +50,7 @@ export function removalRefusal(node: Node, members: readonly MemberStatus[], for
       return failedPrecondition(
         'node-is-manager',
         `node ${node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
-        { facts: { nodeId: node.id }, hint: 'run "docker node demote" for it' },
+        { facts: { nodeId: node.id }, hint: 'run "essaim node demote" for it' },
       )
     }
     if (member.voter && !removalKeepsQuorum(members, member.raftId)) return quorumLoss()
@@ -58,7 +58,7 @@ export function removalRefusal(node: Node, members: readonly MemberStatus[], for
   if (!force && node.status?.state === NodeState.READY) {
     return failedPrecondition('node-not-down', `node ${node.id} is not down and can't be removed`, {
       facts: { nodeId: node.id },
-      hint: 'drain it with "essaim node drain", and run "docker swarm leave" on it',
+      hint: 'drain it with "essaim node drain", and run "essaim swarm leave" on it',
     })
   }
   return undefined

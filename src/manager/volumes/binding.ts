@@ -86,7 +86,7 @@ function bindToFolder(view: ReadView, task: Placed): Binding {
   if (folder === undefined) return UNBOUND
   const explain = (reason: string): string =>
     `folder ${folder.source} is on node ${hostnameOf(view, folder.nodeId)}, which cannot take the task: ${reason}; ` +
-    `to start once on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+    `to start once on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
   return { nodeId: folder.nodeId, explain }
 }
 
@@ -171,7 +171,7 @@ function findLeftBehind(view: ReadView, task: Placed, nodeId: string): string | 
     const here = hostnameOf(view, nodeId)
     return (
       `volume ${name} is on node ${only.hostname}, and the task's other data on node ${here}: ` +
-      `essaim volume move ${only.id} ${here}; or, for an empty one, on ${here}: docker volume create ${name}`
+      `essaim volume move ${only.id} ${here}; or, for an empty one, on ${here}: essaim volume create ${name}`
     )
   }
   return undefined
@@ -209,7 +209,7 @@ function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name'
       ? `start that node, or restore a backup: essaim backup restore ${name}; ` +
         `to give the data up and start with an empty volume: essaim volume rm --force ${name}@${hostname}`
       : `${unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `}remove that obstacle; to start once with an ` +
-        `empty volume on another node: docker service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+        `empty volume on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
   return (reason: string): string =>
     `volume ${name} is on node ${hostname}, which cannot take the task: ${reason}; ${advice}`
 }

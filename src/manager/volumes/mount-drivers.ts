@@ -69,6 +69,6 @@ function warnOfUntracked(mount: Mount, before: Mount | undefined): readonly stri
     return []
   return [
     `the driver or the options of volume ${mount.source} have changed, and its data does not follow; remove the old volume ` +
-      `with "docker volume rm ${mount.source}" on each node that has it, or take another name`,
+      `with "essaim volume rm ${mount.source}" on each node that has it, or take another name`,
   ]
 }

@@ -30,8 +30,8 @@ export function findInheritance(view: ReadView, service: Service, volumes: reado
   if ((service.meta?.createdAtMs ?? 0) - (volume.meta?.createdAtMs ?? 0) < TOGETHER_MS) return undefined
   const waitsFor =
     `volume ${volume.name} is on node ${volume.hostname}, where ${old} has its database; if you have renamed the service, ` +
-    `remove the old one, and the volume follows: docker service rm ${old}; ` +
-    `or, for an empty volume, on the new node: docker volume create ${volume.name}`
+    `remove the old one, and the volume follows: essaim service rm ${old}; ` +
+    `or, for an empty volume, on the new node: essaim volume create ${volume.name}`
   return { volume, waitsFor }
 }
 

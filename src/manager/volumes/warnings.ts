@@ -44,7 +44,7 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   const next = view.get('service', old.id)?.spec
   if (next === undefined) return []
   const name = nameOf(old)
-  const remedy = `the files stay there, and "docker service rollback ${name}" goes back to them`
+  const remedy = `the files stay there, and "essaim service rollback ${name}" goes back to them`
   const loss = describeLostDatabase(view, old, next)
   if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
   // A host folder may be a socket, and no node is asked here.
@@ -131,7 +131,7 @@ function warnOfSecondWriters(view: ReadView, service: Service, guarded: readonly
     if (server && guarded.includes(mount))
       return (
         `service ${nameOf(server)} has a database in volume ${source}, and only one server at a time can use it; ` +
-        `if you have renamed the service, remove the old one: docker service rm ${nameOf(server)}`
+        `if you have renamed the service, remove the old one: essaim service rm ${nameOf(server)}`
       )
     const isTwin = (other: Service): boolean =>
       listWritten(other).some((each) => each.source === source && each.target === target) &&

@@ -37,8 +37,8 @@ function translateExit(error: string): TaskCause {
 }
 
 const HOLDER_ADVICE = [
-  ['other-service', /"docker service rm (\S+)"/],
-  ['replica', /"docker service scale (\S+)=1"/],
+  ['other-service', /"(?:docker|essaim) service rm (\S+)"/],
+  ['replica', /"(?:docker|essaim) service scale (\S+)=1"/],
   ['old-task', /when the old one has stopped/],
   ['lost-node', /is down, but may still write/],
 ] as const

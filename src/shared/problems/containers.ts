@@ -29,7 +29,7 @@ function findPlainLoops(node: Node, containers: readonly ContainerTrouble[]): re
       subject,
       message: `On node ${subject.name}, ${formatCount(looping.length, 'container')} outside services ${looping.length === 1 ? 'crashes' : 'crash'} again and again`,
       detail: looping.map(explain).join(', '),
-      advice: `Read "docker logs CONTAINER" on ${subject.name}`,
+      advice: `Read "essaim logs CONTAINER" on ${subject.name}`,
     }),
   ]
 }
@@ -63,8 +63,8 @@ function findTaskKills({ services }: StatusFacts, node: Node, taskIds: ReadonlyS
       subject,
       message: `A process of service ${subject.name} was killed, because ${isNodeFull ? 'its node' : 'it'} ran out of memory (on ${toNodeSubject(node).name})`,
       advice: isNodeFull
-        ? `Limit the service that grows ("essaim top" shows it), and protect ${subject.name} with "docker service update --reserve-memory SIZE ${subject.name}"`
-        : `Give it more memory with "docker service update --limit-memory SIZE ${subject.name}", or make it use less`,
+        ? `Limit the service that grows ("essaim top" shows it), and protect ${subject.name} with "essaim service update --reserve-memory SIZE ${subject.name}"`
+        : `Give it more memory with "essaim service update --limit-memory SIZE ${subject.name}", or make it use less`,
       causes: [`service/${service.id}`],
     })
   })

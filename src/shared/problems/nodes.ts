@@ -30,7 +30,7 @@ export function findLostMajority(facts: StatusFacts): ProblemFinding {
     critical: true,
     subject: { type: 'node', id: ownNodeId, name, stack: '' },
     message: `Manager ${name} has no majority, because ${cause}; containers keep running, but nothing is changed or replaced`,
-    advice: 'Bring the other managers back; if they are lost for good, run "docker swarm init --force-new-cluster"',
+    advice: 'Bring the other managers back; if they are lost for good, run "essaim swarm init --force-new-cluster"',
   })
 }
 
@@ -65,7 +65,7 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
         critical: !isPlanned,
         subject,
         message: `Node ${name} is down: it has stopped sending heartbeats${risk}`,
-        advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "docker node ${manager ? `demote ${name}" and "docker node ` : ''}rm ${name}"`,
+        advice: `Check the machine, its network and essaimd on it; if it is gone for good, run "essaim node ${manager ? `demote ${name}" and "essaim node ` : ''}rm ${name}"`,
         sinceMs: node.meta?.updatedAtMs ?? 0,
         covers: listReported(node.id),
       }),
@@ -76,7 +76,7 @@ function findOutage({ managers }: StatusFacts, node: Node): readonly ProblemFind
       critical: spare === 0,
       subject,
       message: `The leader cannot reach the manager on ${name}${risk}`,
-      advice: `Run "docker info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
+      advice: `Run "essaim info" on ${name}: its manager may be locked, or a firewall may block TCP port 7946`,
       causes: [...listConditionCauses(node), ...(node.description?.diskNearlyFull ? [`disk/${node.id}`] : [])],
     }),
   ]
@@ -104,7 +104,7 @@ function findWeakMajority({ managers }: StatusFacts): readonly ProblemFinding[] 
     createFinding('majority-at-risk', 'majority', {
       subject: CLUSTER,
       message: 'The cluster has two managers, so it loses its majority if either of them fails',
-      advice: 'Add a third with "docker node promote", or demote one',
+      advice: 'Add a third with "essaim node promote", or demote one',
     }),
   ]
 }
@@ -166,7 +166,7 @@ function findNetworkProblem({ nodes }: StatusFacts): readonly ProblemFinding[] {
       critical: true,
       subject: CLUSTER,
       message: `Node ${first.text}${others.length > 0 ? ` (and ${formatCount(others.length, 'more broken path')})` : ''}`,
-      advice: 'Run "docker node ls" to see what each node reports',
+      advice: 'Run "essaim node ls" to see what each node reports',
     }),
   ]
 }

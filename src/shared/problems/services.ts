@@ -105,12 +105,12 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
   const { name } = toServiceSubject(service)
   if (state === UpdateState.PAUSED || state === UpdateState.ROLLBACK_PAUSED) {
     const [what, undo] =
-      state === UpdateState.PAUSED ? ['update', `, or run "docker service rollback ${name}"`] : ['rollback', '']
+      state === UpdateState.PAUSED ? ['update', `, or run "essaim service rollback ${name}"`] : ['rollback', '']
     const tasks = slots.flat()
     const task = tasks.find(({ id }) => id === findFailedTaskId(service.updateStatus)) ?? tasks.find(hasFailed)
     // A task that could not start has no logs, and those of a task without enough memory do not show the cause.
     const showsCause = task && (toState(task) === TaskState.REJECTED || lackedMemory(findTaskCause(task.status)))
-    const advice = `${showsCause ? 'Deploy' : `Read "docker service logs ${name}"; then deploy`} a version that works${undo}`
+    const advice = `${showsCause ? 'Deploy' : `Read "essaim service logs ${name}"; then deploy`} a version that works${undo}`
     return { ...paused, text: `has paused its ${what}, because a task has failed`, task, advice }
   }
   // With start-first, the old task keeps running, so no replica is missing.
@@ -231,19 +231,19 @@ function explainFullNode({ services }: StatusFacts, name: string, nodeId: string
   const names = unlimited.slice(0, LISTED_SERVICES).join(', ') + more
   return {
     detail: names === '' ? 'the limits of its tasks add up to more' : `these services have no limit there: ${names}`,
-    advice: `Limit the service that grows ("essaim top" shows it), and protect ${name} with "docker service update --reserve-memory SIZE ${name}"`,
+    advice: `Limit the service that grows ("essaim top" shows it), and protect ${name} with "essaim service update --reserve-memory SIZE ${name}"`,
   }
 }
 
 function advise(name: string, task: Task | undefined): string {
   const cause = findTaskCause(task?.status)
   if (lackedMemory(cause))
-    return `Give it more memory with "docker service update --limit-memory SIZE ${name}", or make it use less`
+    return `Give it more memory with "essaim service update --limit-memory SIZE ${name}", or make it use less`
   if (isHeldBack(task?.status)) return 'Keep one server for this database'
   if (cause?.code === 'awaits-memory')
     return `Add a node, or make ${name} use less memory; "essaim top" shows the headroom`
   if (cause?.code === 'no-suitable-node')
     return `Add or free a node that fits, or change the reservations and constraints of ${name}`
-  if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "docker service logs ${name}"`
-  return `See "docker service ps --no-trunc ${name}"`
+  if (task && (toState(task) === TaskState.FAILED || hasCompleted(task))) return `Read "essaim service logs ${name}"`
+  return `See "essaim service ps --no-trunc ${name}"`
 }

@@ -68,7 +68,7 @@ function findSpaceProblem(node: Node, place: StoragePlace): ProblemFinding | und
     // Every user sees the problems of nodes, but only admins see the names of all volumes.
     detail: [place.name && `it holds the ${place.name}`, growth].filter((text) => text !== '').join('; '),
     advice: isRoot
-      ? 'Run "docker system df" there to see what uses the space'
+      ? 'Run "essaim system df" there to see what uses the space'
       : `Delete data, or make the disk larger${place.kind === 'pool' ? ', or move a volume away with "essaim volume move"' : ''}`,
   })
 }

@@ -46,12 +46,12 @@ function toSaturation(node: Node, strain: Strain): ProblemFinding {
     subject,
     message: `All CPUs of node ${subject.name} have been busy for ${formatPeriod(strain)}`,
     detail: `${user} the most, ${strain.amount.toFixed(1)} CPUs`,
-    advice: 'Limit the largest user with "docker service update --limit-cpu CPUS SERVICE", or add a node',
+    advice: 'Limit the largest user with "essaim service update --limit-cpu CPUS SERVICE", or add a node',
   })
 }
 
 const adviseLimit = (name: string): string =>
-  `Look for a leak, and limit it with "docker service update --limit-memory SIZE ${name}"`
+  `Look for a leak, and limit it with "essaim service update --limit-memory SIZE ${name}"`
 
 function toGrowth(facts: StatusFacts, node: Node, strain: Strain): ProblemFinding | undefined {
   const subject = findService(facts, node, strain)
@@ -76,7 +76,7 @@ function toProcessShortage(facts: StatusFacts, node: Node, strain: Strain): Prob
       ? `The containers of node ${subject.name} have used up their process ids`
       : `A stack has used up its share of the process ids of node ${subject.name}`,
     detail: `${service ? `service ${service.name}` : `container ${strain.culprit}`} has ${strain.amount} processes and threads`,
-    advice: 'Stop the largest user, or limit it with "docker service update --limit-pids NUMBER SERVICE"',
+    advice: 'Stop the largest user, or limit it with "essaim service update --limit-pids NUMBER SERVICE"',
     causes: [`node-pids/${node.id}`],
   })
 }

@@ -56,7 +56,7 @@ function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): re
       subject,
       message: `Service ${subject.name} runs a database server on files that another server uses, which damages them`,
       detail: `the tasks are ${names.join(' and ')}`,
-      advice: `Keep one of them with "docker service scale" or "docker service rm", or allow it with the label ${SHARED_LABEL}=true`,
+      advice: `Keep one of them with "essaim service scale" or "essaim service rm", or allow it with the label ${SHARED_LABEL}=true`,
     }),
   ]
 }

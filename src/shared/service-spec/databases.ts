@@ -334,7 +334,7 @@ export function explainDatabaseInUse(own: Party, other: Party, place: string): T
 export function explainSecondReplica(service: string, volume: string): TaskError {
   const error =
     `${IN_USE} ${service}.1: a second server would answer from an empty database, or damage the one in volume ${volume}; ` +
-    `run one replica with "docker service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
+    `run one replica with "essaim service scale ${service}=1" (the label ${SHARED_LABEL}=true allows more)`
   return { error, cause: { code: 'database-in-use', holder: 'replica', service } }
 }
 
@@ -348,16 +348,16 @@ function classifyHolder(own: Party, other: Party): DatabaseHolder {
 function formatCure(holder: DatabaseHolder, own: Party, { name, service = '', lostNode = '' }: Party): string {
   switch (holder) {
     case 'lost-node':
-      return `its node ${lostNode} is down, but may still write: start that node, or switch it off and run "docker node rm --force ${lostNode}"`
+      return `its node ${lostNode} is down, but may still write: start that node, or switch it off and run "essaim node rm --force ${lostNode}"`
     case 'container':
-      return `stop that container with "docker stop ${name}"`
+      return `stop that container with "essaim stop ${name}"`
     case 'old-task':
       return 'this task starts when the old one has stopped'
     case 'replica':
-      return `run one replica with "docker service scale ${service}=1"`
+      return `run one replica with "essaim service scale ${service}=1"`
     case 'other-service':
       return own.service === undefined
-        ? `stop that service with "docker service scale ${service}=0"`
-        : `if you have renamed the service, remove the old one with "docker service rm ${service}"`
+        ? `stop that service with "essaim service scale ${service}=0"`
+        : `if you have renamed the service, remove the old one with "essaim service rm ${service}"`
   }
 }

@@ -139,7 +139,7 @@ test('a manager with a damaged log says what to do, and a demotion and a promoti
   )
   assert.match(
     error,
-    /^raft log .* is damaged at offset \d+: .* run "docker node demote" and then "docker node promote"/,
+    /^raft log .* is damaged at offset \d+: .* run "essaim node demote" and then "essaim node promote"/,
   )
 
   await one.setRole(id, NodeRole.WORKER)

@@ -38,7 +38,7 @@ export function ActivateDialog({ node }: { readonly node: Node }) {
     <ActionDialog
       title={`Make ${name} active`}
       confirm="Make it active"
-      command={['docker', 'node', 'update', '--availability', 'active', name]}
+      command={['essaim', 'node', 'update', '--availability', 'active', name]}
       run={() => setAvailability(node, 'active')}
     >
       <p>

@@ -133,7 +133,7 @@ function Payloads({ kind, title, summary }: PayloadProps) {
         ),
     },
   ]
-  const empty = <Empty title={`No ${kind}s`} command={`docker ${kind} create NAME FILE`} />
+  const empty = <Empty title={`No ${kind}s`} command={`essaim ${kind} create NAME FILE`} />
   return (
     <Section title={title} summary={summary}>
       <Loaded live={payloads}>
@@ -154,7 +154,7 @@ function RemovePayload({ kind }: Pick<PayloadProps, 'kind'>) {
     <ActionDialog
       title={`Remove the ${kind} ${name}`}
       confirm="Remove"
-      command={['docker', kind, 'rm', name]}
+      command={['essaim', kind, 'rm', name]}
       loses="Its content is deleted, and versions of services that used it can no longer be restored."
       run={() => api.call(`DELETE /${kind}s/{id}`, { params: { id: name } })}
     />

@@ -2,7 +2,7 @@
 import { dataLoss, failedPrecondition, type EssaimError } from '../../../shared/base/errors.ts'
 
 const REBUILD =
-  'on another manager, run "docker node demote" and then "docker node promote" for this node: ' +
+  'on another manager, run "essaim node demote" and then "essaim node promote" for this node: ' +
   'it takes the state from its peers; if no other manager is left, restore the swarm from a backup'
 
 export function corruptLog(file: string, offset: number, what: string): EssaimError {

@@ -130,7 +130,7 @@ test('every flipped byte of a log is noticed: the start is refused, or a cut tai
     } catch (error) {
       assert.ok(hasCode(error, 'raft-log-corrupt'), `byte ${offset}: ${String(error)}`)
       assert.equal(error.facts.file, name)
-      assert.match(error.hint ?? '', /docker node promote/)
+      assert.match(error.hint ?? '', /essaim node promote/)
       refused += 1
     }
   }

@@ -96,7 +96,7 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
   ],
   'the only replica waits instead of getting an empty volume in place of the one on another node': [
     { services: [TWO], volumes: [volume('log@a', { db: [1] }), volume('data@b')] },
-    /essaim volume move data@b a; or, for an empty one, on a: docker volume create data/,
+    /essaim volume move data@b a; or, for an empty one, on a: essaim volume create data/,
   ],
   'one of several replicas gets a new volume although another node has one of that name': [
     {

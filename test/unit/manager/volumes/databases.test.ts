@@ -62,7 +62,7 @@ const REMOTE_CASES: Readonly<Record<string, readonly [Task, World, RegExp]>> = {
   'a server on a node that is down still counts': [
     waiting(onNfs),
     { nodes: [node('a', { state: NodeState.DOWN })] },
-    /docker node rm --force a/,
+    /essaim node rm --force a/,
   ],
   'a server that has ended does not count': [
     waiting(onNfs),
@@ -239,5 +239,5 @@ for (const [what, container, waits] of [
     const db = server('db', {}, { replicas: 2, ...(container as Parameters<typeof server>[2]) })
     const store = await storeWith({ services: [db], volumes: [volume('data@a', { db: [1] })] })
     const { waitsFor = '' } = store.view((view) => bindingOf(view, waiting(db)))
-    assert.match(waitsFor, waits ? /^database in use by db\.1: .*"docker service scale db=1"/ : /^$/)
+    assert.match(waitsFor, waits ? /^database in use by db\.1: .*"essaim service scale db=1"/ : /^$/)
   })
