@@ -899,6 +899,10 @@ export interface Service {
   readonly suspended?:
     | boolean
     | undefined;
+  /** The links of the tasks that its last suspension has removed. They count until a new task has its own. */
+  readonly earlierLinks?:
+    | TaskLinks
+    | undefined;
   /** Its tasks run where its named volumes are, as in Compose. A release sets this for the services of a new stack. */
   readonly joinsVolumes?:
     | boolean
@@ -7305,6 +7309,7 @@ function createBaseService(): Service {
     startFirstVersion: undefined,
     awaitsPorts: undefined,
     suspended: undefined,
+    earlierLinks: undefined,
     joinsVolumes: undefined,
     data: undefined,
   };
@@ -7362,6 +7367,9 @@ export const Service = {
     }
     if (message.suspended !== undefined) {
       writer.uint32(560).bool(message.suspended);
+    }
+    if (message.earlierLinks !== undefined) {
+      TaskLinks.encode(message.earlierLinks, writer.uint32(1282).fork()).ldelim();
     }
     if (message.joinsVolumes !== undefined) {
       writer.uint32(1040).bool(message.joinsVolumes);
@@ -7498,6 +7506,13 @@ export const Service = {
 
           message.suspended = reader.bool();
           continue;
+        case 160:
+          if (tag !== 1282) {
+            break;
+          }
+
+          message.earlierLinks = TaskLinks.decode(reader, reader.uint32());
+          continue;
         case 130:
           if (tag !== 1040) {
             break;
@@ -7559,6 +7574,9 @@ export const Service = {
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.awaitsPorts = object.awaitsPorts ?? undefined;
     message.suspended = object.suspended ?? undefined;
+    message.earlierLinks = (object.earlierLinks !== undefined && object.earlierLinks !== null)
+      ? TaskLinks.fromPartial(object.earlierLinks)
+      : undefined;
     message.joinsVolumes = object.joinsVolumes ?? undefined;
     message.data = (object.data !== undefined && object.data !== null)
       ? Service_Data.fromPartial(object.data)

@@ -2,7 +2,7 @@
  * Finds the services that a route *needs*: those of its stack that its own service depends on or connects to, also
  * indirectly. Connections are known from the tasks in the store, including those that have ended.
  */
-import { ReleaseOrigin, type ReleaseService, type Service } from '../../../proto/gen/objects.ts'
+import { ReleaseOrigin, type ReleaseService, type Service, type TaskLinks } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
@@ -30,23 +30,28 @@ export function listNeededServices(view: ReadView, routed: Service): readonly Se
   // The loop also visits the services that it adds.
   for (const client of found) {
     const { dependsOn = [] } = declared.find(({ name }) => name === nameOf(client)) ?? {}
-    const tasks = [...view.tasks({ serviceId: client.id })]
-    const connected = new Set(tasks.flatMap(({ status }) => status?.links?.serviceIds ?? []))
+    const connected = new Set(findLinks(view, client)?.serviceIds)
     for (const other of others)
       if (connected.has(other.id) || dependsOn.some(({ service }) => service === nameOf(other))) found.add(other)
   }
   return [...found].slice(1)
 }
 
-function listens(view: ReadView, { id }: Service): boolean {
-  const observed = [...view.tasks({ serviceId: id })].filter(({ status }) => status?.links?.listens !== undefined)
-  return observed.sort(newestFirst)[0]?.status?.links?.listens === true
+/** Combines the links of a service's tasks. The newest one decides whether it listens. Undefined if nothing is known. */
+export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLinks | undefined {
+  const tasks = [...view.tasks({ serviceId: id })].filter(({ status }) => status?.links !== undefined)
+  const all = tasks.sort(newestFirst).flatMap(({ status }) => status?.links ?? [])
+  if (all.length === 0) return earlierLinks
+  return {
+    listens: all.find(({ listens }) => listens !== undefined)?.listens,
+    serviceIds: [...new Set(all.flatMap(({ serviceIds }) => serviceIds))],
+  }
 }
 
 /** Returns the other services whose routes need this one. Empty unless it listens: no request waits for a queue worker. */
 export function listDependentRoutes(view: ReadView, service: Service): readonly Service[] {
   if (view.cluster()?.http?.enabled !== true || stackOf(service) === '') return []
-  if (service.jobStatus !== undefined || !listens(view, service)) return []
+  if (service.jobStatus !== undefined || findLinks(view, service)?.listens !== true) return []
   return listStackServices(view, service)
     .filter((other) => other.id !== service.id && hasRoutes(other, view))
     .filter((routed) => listNeededServices(view, routed).some(({ id }) => id === service.id))

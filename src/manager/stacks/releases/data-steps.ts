@@ -3,6 +3,7 @@ import { OperationPhase, StepKind, StepState } from '../../../../proto/gen/objec
 import type { ReleaseStep, Service, Volume } from '../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../shared/base/errors.ts'
 import type { WriteView } from '../../store/index.ts'
+import { findLinks } from '../../task-rules/route-needs.ts'
 import { commitOperation, enterPhase, volumesOfOperation } from '../../volumes/operations.ts'
 import { decidePhase } from '../../volumes/phases.ts'
 import { adviseUndo } from './data-history.ts'
@@ -75,7 +76,7 @@ export function holdUntilStart(run: Run, name: string): void {
 
 function suspend(view: WriteView, service: Service): void {
   const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
-  view.update('service', { ...service, suspended: true, jobStatus })
+  view.update('service', { ...service, suspended: true, jobStatus, earlierLinks: findLinks(view, service) })
 }
 
 /** Resumes the first suspended service. Returns false if there is none. */
