@@ -152,7 +152,7 @@ class ClusterStatus {
 
   async peekTargets(signal: AbortSignal): Promise<readonly AlertTarget[]> {
     const { swarm, control } = this.#needs
-    if (!swarm.status().manager) return []
+    if (!swarm.status().manager) return this.#listDiskFailures().length > 0 ? this.#targets : []
     const settings = await this.#unlessDiskFails((limit) => control.peekAlertSettings({}, limit), signal)
     this.#targets = settings?.targets ?? this.#targets
     return this.#targets
@@ -161,7 +161,8 @@ class ClusterStatus {
   /** A node that joins another cluster gets a new id, and starts without alerts. */
   alerts(): Promise<Alerts> {
     const { nodeId, clusterId } = this.#needs.swarm.identity() ?? {}
-    if (nodeId === undefined || clusterId === undefined || !this.#needs.swarm.status().manager)
+    const isManager = this.#needs.swarm.status().manager || this.#listDiskFailures().length > 0
+    if (nodeId === undefined || clusterId === undefined || !isManager)
       throw unavailable('not-a-manager', 'only managers send alerts: ask one of them')
     if (this.#alerts?.nodeId !== nodeId) this.#alerts = { nodeId, value: this.#loadAlerts(nodeId, clusterId) }
     return this.#alerts.value
