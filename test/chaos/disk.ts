@@ -1,4 +1,4 @@
-/** A machine's own disk: ext4 in a file. It can fill up, fail and be copied, and it loses unsynced data in a power cut. */
+/** A machine's own disk: ext4 in a file. It can fill up, fail, hang and be copied, and it loses unsynced data in a power cut. */
 import assert from 'node:assert/strict'
 import type { Host } from '../../deploy/hosts/index.ts'
 import { eventually, runCommand } from '../kit/cluster.ts'
@@ -14,6 +14,7 @@ export class Disk {
   readonly #folder: string
   readonly #size: string
   #host: Host | undefined
+  #isHung = false
 
   /** @param folder where the machine mounts the disk @param size such as `512M` */
   constructor(folder: string, size: string) {
@@ -44,6 +45,18 @@ export class Disk {
   async fail(): Promise<void> {
     // The command is refused if the disk has failed already.
     await this.#shell('mount -o remount,abort "$0" || ! touch "$0"')
+  }
+
+  /** Blocks every write until `resume`. A blocked process cannot be killed, so call that in any case. */
+  async hang(): Promise<void> {
+    await this.#shell('mountpoint -q "$0" && fsfreeze --freeze "$0"')
+    this.#isHung = true
+  }
+
+  async resume(): Promise<void> {
+    if (!this.#isHung) return
+    this.#isHung = false
+    await this.#shell('fsfreeze --unfreeze "$0"')
   }
 
   /** Takes all free space. Call it again to take what was freed meanwhile. */
