@@ -115,8 +115,11 @@ export class TestHost {
   /** Starts essaimd, with further flags for this start, and waits until it answers. */
   async startDaemon(flags: readonly string[] = []): Promise<void> {
     const { host } = this
+    // The programs that enter the host must not load the library: libfaketime would create its semaphore outside.
+    const { LD_PRELOAD: library, ...environment } = this.environment
     this.daemon = host.spawn(
       [
+        ...(library === undefined ? [] : ['env', `LD_PRELOAD=${library}`]),
         join(this.product, 'bin/essaimd'),
         ...[
           '--data-root',
@@ -132,7 +135,7 @@ export class TestHost {
         ...['--host', `unix://${this.socket}`, '--config-file', join(ROOT, 'test/kit/daemon.json'), ...this.#flags],
         ...flags,
       ],
-      { logFile: this.logFile, env: { ...process.env, ...this.environment } },
+      { logFile: this.logFile, env: { ...process.env, ...environment } },
     )
     await eventually(
       `essaimd on ${this.name} (log: ${this.log().slice(-2_000)})`,
