@@ -7,7 +7,7 @@ import { noTextDecisions } from './scripts/text-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/shared/{access,causes,compose,dockerfile,eviction,ipam,syntax}/*.ts',
+  'src/shared/{access,causes,compose,disk,dockerfile,eviction,ipam,syntax}/*.ts',
   'src/shared/compose/variables/*.ts',
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',

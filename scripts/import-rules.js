@@ -77,6 +77,7 @@ const SIBLINGS = {
     causes: ['base', 'api-types'],
     eviction: ['causes'],
     ipam: ['base'],
+    disk: ['base'],
     replication: ['base'],
     'http-routes': ['base', 'api-types'],
     peer: ['base', 'api-types'],

@@ -6694,6 +6694,10 @@ components:
         KeptAs:
           type: string
           description: "For the kind `replaced`: the volume that has the data. Otherwise ''."
+        LackingBytes:
+          description: Set for a restore point that its node has no room to restore, even after evicting spare data. An estimate.
+          type: integer
+          format: int64
       required:
         - ID
         - Kind

@@ -2069,6 +2069,8 @@ export interface RestorePoint {
     | undefined;
   /** Only for REPLACED: the name of the volume that has the data. */
   readonly keptAs: string;
+  /** Only in a node's list, and never stored: how much space a restore would lack. */
+  readonly lackingBytes?: number | undefined;
 }
 
 /** A release's request for a restore point, and the answer of the volume's node. */
@@ -16476,7 +16478,17 @@ export const DataOrigin_Migration = {
 };
 
 function createBaseRestorePoint(): RestorePoint {
-  return { id: "", kind: 0, nodeId: "", timeMs: 0, sizeBytes: 0, beforeRelease: 0, volume: undefined, keptAs: "" };
+  return {
+    id: "",
+    kind: 0,
+    nodeId: "",
+    timeMs: 0,
+    sizeBytes: 0,
+    beforeRelease: 0,
+    volume: undefined,
+    keptAs: "",
+    lackingBytes: undefined,
+  };
 }
 
 export const RestorePoint = {
@@ -16504,6 +16516,9 @@ export const RestorePoint = {
     }
     if (message.keptAs !== "") {
       writer.uint32(66).string(message.keptAs);
+    }
+    if (message.lackingBytes !== undefined) {
+      writer.uint32(1200).int64(message.lackingBytes);
     }
     return writer;
   },
@@ -16571,6 +16586,13 @@ export const RestorePoint = {
 
           message.keptAs = reader.string();
           continue;
+        case 150:
+          if (tag !== 1200) {
+            break;
+          }
+
+          message.lackingBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16595,6 +16617,7 @@ export const RestorePoint = {
       ? Volume.fromPartial(object.volume)
       : undefined;
     message.keptAs = object.keptAs ?? "";
+    message.lackingBytes = object.lackingBytes ?? undefined;
     return message;
   },
 };

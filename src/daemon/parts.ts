@@ -13,7 +13,9 @@ import { WriteProbe } from '../shared/base/write-probe.ts'
 import { evictionSetting, httpRoutes, taskLinks, taskLogs, usageReports } from '../worker/index.ts'
 import { NodeConditions } from './conditions/node-conditions.ts'
 import { NodeProbes } from './conditions/node-probes.ts'
+import type { Space } from '../shared/base/disk-limits.ts'
 import { PlaceWatch } from './disk/places.ts'
+import { createPreviewGuard } from './disk/previews.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
 import { collectWarnings, loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
@@ -46,6 +48,7 @@ interface LaterParts {
     Parameters<typeof local.createEngine>[1],
     'beforeStart' | 'keepLog' | 'isNodeImpaired' | 'onAction'
   >
+  readonly measurePool: () => Space | undefined
 }
 
 type LocalParts = ReturnType<typeof createLocalParts>
@@ -57,6 +60,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     node: { identity: () => all.swarm.identity(), worker: () => all.agent.worker },
     describe: () => all.agent.describe(),
     keepsForFailover: (imageId) => all.standby.keeps(imageId),
+    measurePool: () => all.replicator.points.measure(),
     engineHooks: {
       beforeStart: (containerId) => all.replicator.beforeStart(containerId),
       isNodeImpaired: (options) => all.probes.isImpaired(options),
@@ -106,7 +110,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
     attachments,
     ...later.engineHooks,
   })
-  const collection = local.createCollection(basics, { engine, images })
+  const collection = local.createCollection(basics, { engine, images, measurePool: later.measurePool })
   const builder = createBuilder({
     dataRoot,
     clock,
@@ -169,6 +173,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const backups = createBackupPart(basics, {
     ...parts,
     snapshot: (names) => replicator.snapshot(names),
+    evictFor: (staged, bytes) => points.space.makeRoomForRestore(staged, bytes),
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
   })
   const restorePoints = createRestorePoints(basics, parts)
@@ -196,6 +201,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     logs,
     backups,
     restorePoints,
+    createPreviewGuard(basics, parts),
     createVolumeHistory(basics, { ...parts, points }),
     releaseImages,
     cluster.createNodeRoutes(basics, parts),

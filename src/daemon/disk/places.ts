@@ -1,12 +1,15 @@
-/** Measures every file system to which this node's containers write, and finds the volumes that fill one. */
+/** Measures every file system to which this node's containers write, and finds what fills one. */
+import { join } from 'node:path'
 import { StoragePlace, type VolumeGrowth } from '../../../proto/gen/status.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
+import { listSignificant } from '../../shared/disk/plan.ts'
 import { findShortage } from '../../shared/problems/index.ts'
 import { REPLICATED, type Replicator } from '../../data/replication/index.ts'
 import { isWithin, mayHang, runFileJob, type FileSystemSpace } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
+import { findWritableLayer } from './writable-layers.ts'
 
 /** What is written within this time counts as growth. */
 const GROWTH_WINDOW_MS = 24 * 3_600_000
@@ -18,15 +21,24 @@ const KEEP_FACTOR = 200
 /** Containers mount these writable, but keep no data there. */
 const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)/
 
+/** The node's own directories that can become large. */
+const OWN_DIRECTORIES = {
+  'restore points': 'volumes/@points',
+  'removed volumes': 'volumes/@removed',
+  'logs of containers': 'containers',
+  'build caches': 'build',
+  images: 'content',
+}
+
 export interface PlaceWatchParts {
   readonly dataRoot: string
   readonly clock: Clock
-  readonly engine: Pick<ContainerEngine, 'list'>
+  readonly engine: Pick<ContainerEngine, 'list' | 'inspect'>
   readonly volumes: Pick<Volumes, 'list'>
   readonly replicator: Pick<Replicator, 'poolSpace'>
 }
 
-/** A volume or a host folder. */
+/** A volume, a host directory, or a part of the data root. */
 interface Folder {
   readonly name: string
   readonly path: string
@@ -101,10 +113,28 @@ export class PlaceWatch {
   async #describe(fields: Partial<StoragePlace>, folders: readonly Folder[]): Promise<StoragePlace> {
     const place = StoragePlace.create(fields)
     const shortage = findShortage(place)
-    if (shortage === undefined) return place
-    const grown = await this.#patiently(`growth ${place.kind} ${place.name}`, () => this.#measureGrowth(folders))
-    const largestFirst = (grown ?? []).toSorted((a, b) => b[shortage.of] - a[shortage.of])
+    const key = `growth ${place.kind} ${place.name}`
+    if (shortage === undefined) {
+      // The next shortage may have another cause.
+      this.#results.delete(key)
+      return place
+    }
+    const grown = await this.#patiently(key, async () =>
+      this.#measureGrowth(place.kind === 'data-root' ? [...folders, ...(await this.#listRootParts())] : folders),
+    )
+    const largestFirst = listSignificant(grown ?? [], place).toSorted((a, b) => b[shortage.of] - a[shortage.of])
     return { ...place, grown: largestFirst.slice(0, LISTED_VOLUMES) }
+  }
+
+  /** Returns what fills the data root besides volumes. A container that has exited keeps its files too. */
+  async #listRootParts(): Promise<readonly Folder[]> {
+    const { engine, dataRoot } = this.#parts
+    const parts = Object.entries(OWN_DIRECTORIES).map(([name, path]) => ({ name, path: join(dataRoot, path) }))
+    for (const { Id, Names } of await engine.list({ all: true, size: false, filters: new Map() })) {
+      const path = await findWritableLayer(engine, Id)
+      if (path !== undefined) parts.push({ name: `the writable layer of ${Names[0]?.slice(1) ?? Id}`, path })
+    }
+    return parts.map((part) => ({ ...part, isReplicated: false }))
   }
 
   async #measureGrowth(folders: readonly Folder[]): Promise<readonly VolumeGrowth[]> {

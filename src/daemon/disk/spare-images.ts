@@ -16,7 +16,7 @@ export function registerSpareImages(collection: DiskCollection, parts: Parts): v
   collection.register('ended-tasks', { yieldOne: ({ minAgeMs }) => removeEndedTask(parts, minAgeMs) })
   collection.register('unpacked-layers', { yieldOne: async () => images.spare.packOldest() })
   collection.register('unused-images', {
-    yieldOne: async ({ minAgeMs }) => (await images.removeOldestOfTasks(clock.monotonicMs() - minAgeMs)) !== undefined,
+    yieldOne: async ({ minAgeMs }) => (await images.removeOldestOfTasks(clock.monotonicMs() - minAgeMs)) ?? false,
   })
   collection.register('old-releases', {
     yieldOne: () => images.spare.removeOldest(),
@@ -25,13 +25,13 @@ export function registerSpareImages(collection: DiskCollection, parts: Parts): v
 }
 
 /** The container of an old release goes at any age, because it keeps its whole image on the disk. */
-async function removeEndedTask({ engine, images, clock }: Parts, minAgeMs: number): Promise<boolean> {
+async function removeEndedTask({ engine, images, clock }: Parts, minAgeMs: number): Promise<string | false> {
   const ofOldReleases = images.spare.listContainers()
   for (const { id, finishedMs } of engine.endedTaskContainers()) {
     if (finishedMs > clock.wallMs() - minAgeMs && !ofOldReleases.includes(id)) continue
     try {
       await engine.remove(id, { force: false, volumes: true })
-      return true
+      return `container ${id}`
     } catch (error) {
       if (!hasClass(error, 'conflict', 'not-found')) throw error
     }

@@ -9,8 +9,8 @@ import type { ImageService } from '../../runtime/image/index.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { BuildCacheRecord, DiskUsage, NodeDiskUsage } from '../../shared/api-types/system.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import { ignoreErrno } from '../../shared/base/errors.ts'
-import { diskSpace } from './watch.ts'
 
 interface UsageParts {
   readonly dataRoot: string

@@ -1,5 +1,5 @@
 /** Creates the parts that run the node's own containers. They work without a swarm. */
-import { statfsSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { Buildkit } from '../../engine/build/buildkit/index.ts'
@@ -11,9 +11,12 @@ import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import { createImages } from '../../runtime/image/index.ts'
 import { Volumes } from '../../runtime/volume/index.ts'
 import { engineSettings, findRemappedIds, networkSettings, registryOptions } from '../config/part-settings.ts'
+import type { Space } from '../../shared/base/disk-limits.ts'
+import { diskSpace, diskSpaceSync } from '../../shared/base/disk-reserve.ts'
+import type { Place } from '../../shared/disk/plan.ts'
 import { DiskCollection } from '../disk/collection.ts'
 import { registerSpareImages } from '../disk/spare-images.ts'
-import { DiskWatch, diskSpace } from '../disk/watch.ts'
+import { DiskWatch } from '../disk/watch.ts'
 import type { EventBus } from '../events/event-bus.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import type { NetworkAttachments } from '../node/network-attachments.ts'
@@ -142,13 +145,16 @@ export function createBuildkit(
 
 export function createCollection(
   { configuration, clock, logger }: Basics,
-  needs: { engine: ContainerEngine; images: NodeImages },
+  needs: { engine: ContainerEngine; images: NodeImages; measurePool(): Space | undefined },
 ): DiskCollection {
   const { dataRoot, collectAt } = configuration
-  const measure = () => statfsSync(dataRoot)
+  const paths = { root: dataRoot, disk: join(dataRoot, 'volumes') }
+  const measure = (place: Place): Space =>
+    place === 'pool' ? (needs.measurePool() ?? { freeBytes: 0, totalBytes: 0 }) : diskSpaceSync(paths[place])
+  const isOneDisk = (): boolean => statSync(paths.root).dev === statSync(paths.disk).dev
   const settle = () => needs.images.settleDeletions()
   const collection = new DiskCollection(
-    { measure, settle, clock, logger: logger.child({ part: 'collection' }) },
+    { measure, isOneDisk, settle, clock, logger: logger.child({ part: 'collection' }) },
     collectAt,
   )
   registerSpareImages(collection, { ...needs, clock })

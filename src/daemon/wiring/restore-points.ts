@@ -1,5 +1,4 @@
 /** Connects src/data/points to the agent, the pool, and the other users of the disk. */
-import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { VolumeReport, VolumesService } from '../../../proto/gen/volumes.ts'
 import { RestorePoints } from '../../data/points/index.ts'
@@ -8,7 +7,6 @@ import type { ContainerEngine } from '../../engine/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { DiskCollection } from '../disk/collection.ts'
-import { diskSpace } from '../disk/watch.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { callManager } from '../node/call-manager.ts'
 import type { NodeAccess } from './cluster.ts'
@@ -37,13 +35,8 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
     nodeId: () => worker?.nodeId ?? '',
     assigned: () => [...(worker?.assigned()?.volumes.values() ?? [])],
     report: (points, signal) => callManager(node, VolumesService.report, { ...VolumeReport.create(), points }, signal),
-    measureDisk: () => diskSpace(join(configuration.dataRoot, 'volumes')),
-    freeCaches: (bytes) => freeCaches(basics, needs, bytes),
-    measureCaches: async () => (isOnDataRoot(basics) ? await collection.measureSpare() : 0),
+    evictions: collection,
     makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
-  })
-  collection.register('restore-points', {
-    yieldOne: async () => isOnDataRoot(basics) && (await points.space.yieldOne()),
   })
   return {
     points,
@@ -60,20 +53,5 @@ export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { 
         },
       }
     },
-  }
-}
-
-/** If the volumes have a disk of their own, points and caches gain nothing from each other's deletion. */
-function isOnDataRoot({ configuration: { dataRoot } }: Basics): boolean {
-  return statSync(join(dataRoot, 'volumes')).dev === statSync(dataRoot).dev
-}
-
-/** Never rejects: on a full disk this may fail, and points must yield all the same. */
-async function freeCaches(basics: Basics, { collection, volumes }: Needs, bytes: number): Promise<void> {
-  try {
-    await volumes.cluster.purge(Infinity)
-    if (isOnDataRoot(basics)) await collection.free(bytes, 'old-logs')
-  } catch (error) {
-    basics.logger.warn({ error }, 'cannot delete caches')
   }
 }

@@ -19,15 +19,18 @@ interface Needs {
 const load = () => import('../../data/history/index.ts')
 
 export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, points }: Needs): NodePart {
-  peers.onCall('points.list', async ({ names }) =>
-    points.store
+  peers.onCall('points.list', async ({ names }) => {
+    const listed = points.store
       .listRestorable()
       .filter(
         ({ kind, volume }) => kind === PointKind.REMOVED || names.includes(volume.name) || names.includes(volume.id),
       )
       .slice(-MAX_POINTS)
-      .map(encodePoint),
-  )
+    const encoded: string[] = []
+    for (const point of listed)
+      encoded.push(encodePoint({ ...point, lackingBytes: await points.space.measureLack(point) }))
+    return encoded
+  })
   peers.onCall('points.delete', async ({ volumeIds }) => {
     await points.purge(volumeIds)
     return {}

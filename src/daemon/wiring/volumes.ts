@@ -3,6 +3,7 @@ import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { Evictions } from '../../shared/disk/contract.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { WITHIN_SOURCE } from '../../shared/service-spec/data-mounts.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -67,7 +68,7 @@ export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers
 /** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */
 export function createVolumeMoves(
   { clock, logger }: Basics,
-  { peers, volumes, disk }: { peers: Peers; volumes: Volumes; disk: DiskWatch },
+  { peers, volumes, disk, collection }: { peers: Peers; volumes: Volumes; disk: DiskWatch; collection: Evictions },
 ): NodePart {
   let worker: FeatureContext | undefined
   const components = {
@@ -78,6 +79,7 @@ export function createVolumeMoves(
   }
   const operator = new MoveOperator(components)
   serveMoves(components)
+  collection.register('moved-volumes', { yieldOne: () => volumes.cluster.purgeOldest() }, 'disk')
   const purging = new ReconcileLoop(
     { clock, logger },
     {

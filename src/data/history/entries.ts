@@ -40,7 +40,7 @@ export function decodePoint(text: string, node: Pick<Volume, 'nodeId' | 'hostnam
   )
 }
 
-function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undefined {
+function toPointItem({ lackingBytes = 0, ...point }: RestorePoint, hostname: string): HistoryItem | undefined {
   const { id, volume, keptAs } = point
   const kind = KINDS.get(point.kind)
   if (volume === undefined || kind === undefined) return undefined
@@ -58,7 +58,8 @@ function toPointItem(point: RestorePoint, hostname: string): HistoryItem | undef
   ]
   if (!shown.every((name) => NAME.test(name))) return undefined
   const entry = { ...describe(volume, { ...point, origin: volume.origin }), ID: id, Kind: kind, Node: hostname }
-  return { entry: { ...entry, BeforeRelease: point.beforeRelease, KeptAs: keptAs }, volume, point }
+  const lack = lackingBytes > 0 && { LackingBytes: lackingBytes }
+  return { entry: { ...entry, BeforeRelease: point.beforeRelease, KeptAs: keptAs, ...lack }, volume, point }
 }
 
 export function toBackupItems(stored: BackupRepository): readonly HistoryItem[] {

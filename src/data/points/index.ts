@@ -15,7 +15,7 @@ import { takePeriodicPoints } from './periodic.ts'
 import { fillFromPoint } from './restore.ts'
 import { listExpiredAt } from './retention.ts'
 import { PointSpace } from './space.ts'
-import { PointStore, toDescription, type StoredPoint } from './store.ts'
+import { describePoint, PointStore, toDescription, type StoredPoint } from './store.ts'
 
 export type { PointComponents } from './contract.ts'
 
@@ -130,7 +130,10 @@ export class RestorePoints {
     for (const point of expired) {
       const graceMs = point.kind === PointKind.REMOVED ? EXPIRY_GRACE_MS : 0
       const isDue = nowMs - (this.#expiredSinceMs.get(point.data.dataId) ?? nowMs) >= graceMs
-      if (isDue && !this.store.isInUse(point)) await this.store.delete(point)
+      if (!isDue || this.store.isInUse(point)) continue
+      await this.store.delete(point)
+      const level = point.kind === PointKind.PERIODIC ? 'debug' : 'info'
+      this.#components.logger[level]({ what: describePoint(point) }, 'deleted expired data')
     }
   }
 

@@ -6,7 +6,7 @@ import { conflict } from '../../shared/base/errors.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import type { PointComponents } from './contract.ts'
 import { whileUnmounted } from './order-run.ts'
-import { placeOf, type PointSpace } from './space.ts'
+import type { PointSpace } from './space.ts'
 import type { PointStore, StoredPoint } from './store.ts'
 
 /** @throws not-found `no-restore-point`; resource-exhausted `no-space`; conflict `volume-in-use` */
@@ -44,7 +44,7 @@ async function transfer(
     return
   }
   const bytes = (await usedSpace(data.path, signal)) - (await usedSpace(staged.path, signal))
-  await space.makeRoom(placeOf(staged.driver.name), bytes)
+  await space.makeRoomForRestore(staged, bytes)
   await makeRoom(staged.path, bytes)
   using claim = await claimSpace(clock, staged.path, { bytes, purpose: `the restored ${staged.name}` })
   const either = AbortSignal.any([signal, claim.signal])

@@ -1,7 +1,6 @@
 /** Decides how long restore points are kept, and in which order they yield when space is short. Pure. */
 import { PointKind, type DataOrigin } from '../../../proto/gen/objects.ts'
 import type { DateRange } from '../../shared/base/clock.ts'
-import type { Space } from './contract.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -108,25 +107,4 @@ export function rankForDeletion<Point extends Retained>(
     // A removed volume may be the only copy of its data.
     last: [...releases.filter((point) => newest.has(point)), ...ofKind(PointKind.REMOVED)],
   }
-}
-
-/** A file system has reached a limit if it has less free than the share, and less than the number. */
-export interface SpaceLimit {
-  readonly share: number
-  readonly bytes: number
-  readonly inodes: number
-}
-
-/** No point is made, and spare ones yield. This is just above the limit at which `essaim status` warns. */
-export const SHORT: SpaceLimit = { share: 0.11, bytes: 11e9, inodes: 1.1e6 }
-/** The last points may yield. The builds of releases, moves and backups stop before it. */
-export const CRITICAL: SpaceLimit = { share: 0.04, bytes: 512e6, inodes: 10_000 }
-
-/** Returns how many bytes can be written before the limit; negative beyond it. */
-export function computeRoom(
-  { freeBytes, totalBytes, freeInodes = 0, totalInodes = 0 }: Space,
-  limit: SpaceLimit,
-): number {
-  const bytes = freeBytes - Math.min(totalBytes * limit.share, limit.bytes)
-  return freeInodes < Math.min(totalInodes * limit.share, limit.inodes) ? Math.min(bytes, -1) : bytes
 }

@@ -18,6 +18,13 @@ export function toDescription({ id, name, labels, driver, hostname, claims, orig
   return { id, name, labels, driver, hostname, claims, origin, database, sizeBytes }
 }
 
+/** Returns a phrase such as "the removed volume shop_db". */
+export function describePoint({ id, kind, volume, beforeRelease }: StoredPoint): string {
+  if (kind === PointKind.REMOVED) return `the removed volume ${volume.name}`
+  if (kind === PointKind.RELEASE) return `the restore point of ${volume.name} from before release ${beforeRelease}`
+  return `the restore point ${id} of ${volume.name}`
+}
+
 export class PointStore {
   readonly #components: Pick<PointComponents, 'kept' | 'assigned' | 'nodeId'>
   readonly #readers = new Set<StoredPoint>()

@@ -2,10 +2,10 @@
  * Keeps a build away from the node's reserve of disk space. overlayfs has no quotas, so this watches the free space, and
  * other writers count too.
  */
-import { statfsSync } from 'node:fs'
 import type { HostConfig } from '../../shared/api-types/containers.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { computeReserve, roomOn } from '../../shared/base/disk-reserve.ts'
+import { computeThreshold, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
+import { diskSpaceSync, roomOn } from '../../shared/base/disk-reserve.ts'
 import { hasCode, resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 
@@ -46,7 +46,7 @@ export class DiskGuard implements Disposable {
 
   constructor(parts: GuardParts) {
     this.#parts = parts
-    this.#reserveBytes = computeReserve(statfsSync(parts.dataRoot))
+    this.#reserveBytes = computeThreshold(diskSpaceSync(parts.dataRoot), DISK_LIMITS.builds).bytes
   }
 
   /** Aborts with resource-exhausted `no-space`. */

@@ -1,17 +1,15 @@
 /** Keeps a copy of a volume from filling the disk. */
-import { statfs } from 'node:fs/promises'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { computeRoom, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
+import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 
-/** Space that a copy leaves to the services: a twentieth of the disk, and at most this. */
-const RESERVE_BYTES = 1 << 30
 /** A fast disk writes about 50 MB in this time. */
 const SPACE_CHECK_MS = 50
 
 async function spareBytes(folder: string): Promise<number> {
-  const { bavail, blocks, bsize } = await statfs(folder)
-  return bavail * bsize - Math.min(RESERVE_BYTES, (blocks * bsize) / 20)
+  return computeRoom(await diskSpace(folder), DISK_LIMITS.copies)
 }
 
 /**

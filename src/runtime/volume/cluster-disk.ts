@@ -18,6 +18,11 @@ import type {
 import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
 import { driverOf, formatCreationTime, isRecoverable, toState, type VolumeState, type VolumeTable } from './table.ts'
 
+export interface RetiredCopies {
+  /** Deletes the oldest copy of a volume that has moved away, and waits for its space. Returns its name; false if there is none. */
+  purgeOldest(): Promise<string | false>
+}
+
 interface DiskComponents {
   readonly service: Pick<VolumeService, 'create' | 'remove'>
   readonly table: VolumeTable
@@ -26,7 +31,7 @@ interface DiskComponents {
   emit(action: 'create' | 'destroy', name: string, attributes: { readonly driver: string }): void
 }
 
-export function createClusterDisk(components: DiskComponents): ClusterDisk {
+export function createClusterDisk(components: DiskComponents): ClusterDisk & RetiredCopies {
   return new FolderDisk(components)
 }
 
@@ -162,6 +167,16 @@ class FolderDisk implements ClusterDisk {
   async purge(beforeMs: number): Promise<void> {
     for (const [dataId, { retiredAtMs = 0 }] of this.#folders.shelf('@retired'))
       if (retiredAtMs < beforeMs) await this.#delete('@retired', dataId)
+  }
+
+  async purgeOldest(): Promise<string | false> {
+    const [oldest] = [...this.#folders.shelf('@retired').values()].sort(
+      (a, b) => (a.retiredAtMs ?? 0) - (b.retiredAtMs ?? 0),
+    )
+    if (oldest === undefined) return false
+    await this.#delete('@retired', dataIdOf(oldest))
+    await this.#folders.settle()
+    return oldest.name
   }
 
   staged(): readonly StagedVolume[] {

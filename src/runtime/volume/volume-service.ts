@@ -16,7 +16,7 @@ import { quarantined } from '../../shared/base/quarantine.ts'
 import { adaptOwners, mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'
-import { createClusterDisk } from './cluster-disk.ts'
+import { createClusterDisk, type RetiredCopies } from './cluster-disk.ts'
 import type {
   ClusterDisk,
   FindSource,
@@ -50,7 +50,7 @@ export interface VolumeOptions {
 }
 
 export class Volumes implements VolumeService {
-  readonly cluster: ClusterDisk
+  readonly cluster: ClusterDisk & RetiredCopies
   readonly kept: KeptDisk
   readonly #folders: VolumeFolders
   readonly #plugins: VolumePlugins | undefined

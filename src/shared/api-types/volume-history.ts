@@ -1,9 +1,10 @@
 /** The history of volumes, and how clients name its entries. */
+import { formatSize } from '../base/units.ts'
 import type { VolumeHistoryEntry } from './routes/volume-history.ts'
 
 export type * from './routes/volume-history.ts'
 
-export function describeEntry({ Kind, BeforeRelease }: VolumeHistoryEntry): string {
+export function describeEntry({ Kind, BeforeRelease, LackingBytes }: VolumeHistoryEntry): string {
   const texts = {
     periodic: 'restore point',
     release: `restore point before release ${BeforeRelease}`,
@@ -11,5 +12,5 @@ export function describeEntry({ Kind, BeforeRelease }: VolumeHistoryEntry): stri
     replaced: 'replaced data',
     backup: 'backup',
   }
-  return texts[Kind]
+  return LackingBytes ? `${texts[Kind]}; a restore needs ${formatSize(LackingBytes)} more free space` : texts[Kind]
 }

@@ -1,24 +1,22 @@
-/** The part of a node's disk that builds, uploads and archived logs leave to Raft and to the tasks. */
+/** Measures file systems for the thresholds of disk-limits.ts. */
 import { statfsSync, type StatsFs } from 'node:fs'
+import { statfs } from 'node:fs/promises'
+import { computeRoom, DISK_LIMITS, type Space } from './disk-limits.ts'
 
-/** The reserve is a fixed amount, or a share of a small disk. */
-const RESERVE_BYTES = 2 ** 30
-const RESERVE_INODES = 100_000
-const RESERVE_SHARE = 0.1
-
-export type DiskStats = Pick<StatsFs, 'blocks' | 'bavail' | 'bsize' | 'files' | 'ffree'>
-
-/** Returns the size of the reserve in bytes. */
-export const computeReserve = ({ blocks, bsize }: DiskStats): number =>
-  Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
-
-/** Returns how many bytes may be written. Negative if the reserve is already touched. */
-export function computeRoom(stats: DiskStats): number {
-  const bytes = stats.bavail * stats.bsize - computeReserve(stats)
-  // Empty files take no blocks, but Raft cannot write without inodes either. With `files: 0`, there is no such limit.
-  const lacksInodes = stats.ffree < Math.min(RESERVE_INODES, stats.files * RESERVE_SHARE)
-  return lacksInodes ? Math.min(bytes, -1) : bytes
+/** The part that is reserved for root is in neither figure, so their difference and their ratio are those of df(1). */
+function toSpace({ blocks, bfree, bavail, bsize, files, ffree }: StatsFs): Space {
+  return {
+    freeBytes: bavail * bsize,
+    totalBytes: (blocks - bfree + bavail) * bsize,
+    freeInodes: ffree,
+    totalInodes: files,
+  }
 }
 
-/** Returns `computeRoom` for the disk of a folder. */
-export const roomOn = (folder: string): number => computeRoom(statfsSync(folder))
+/** Returns the space of the file system that holds `path`. */
+export const diskSpace = async (path: string): Promise<Space> => toSpace(await statfs(path))
+
+export const diskSpaceSync = (path: string): Space => toSpace(statfsSync(path))
+
+/** Returns how many bytes a build or an upload may write. Negative if the node's reserve is already touched. */
+export const roomOn = (path: string): number => computeRoom(diskSpaceSync(path), DISK_LIMITS.builds)

@@ -1,23 +1,17 @@
 /** Finds the file systems of a node that are full, or will soon be. */
 import type { Node } from '../../../proto/gen/objects.ts'
 import { StoragePlace, type NodeReport } from '../../../proto/gen/status.ts'
+import { DISK_LIMITS, findLack, type Amount } from '../base/disk-limits.ts'
 import { formatSize } from '../base/units.ts'
 import { hasCondition } from '../causes/conditions.ts'
 import { createFinding, formatCount, toNodeSubject, type ProblemFinding } from './finding.ts'
 
-/** A place is short of something below both limits. With the share alone, a large disk would be reported for years. */
-const LIMITS = [
-  { of: 'bytes', isCritical: true, share: 0.02, count: 100e6 },
-  { of: 'files', isCritical: true, share: 0.02, count: 10_000 },
-  { of: 'bytes', isCritical: false, share: 0.1, count: 10e9 },
-  { of: 'files', isCritical: false, share: 0.1, count: 1e6 },
-] as const
-
-export function findShortage(place: StoragePlace): (typeof LIMITS)[number] | undefined {
-  return LIMITS.find(({ of, share, count }) => {
-    const [free, total] = of === 'bytes' ? [place.freeBytes, place.totalBytes] : [place.freeInodes, place.totalInodes]
-    return free < Math.min(total * share, count)
-  })
+export function findShortage(
+  place: StoragePlace,
+): { readonly of: keyof Amount; readonly isCritical: boolean } | undefined {
+  const critical = findLack(place, DISK_LIMITS.full)
+  const of = critical ?? findLack(place, DISK_LIMITS.fillingUp)
+  return of && { of, isCritical: critical !== undefined }
 }
 
 export function findSpaceProblems(node: Node, report: NodeReport | undefined): readonly ProblemFinding[] {

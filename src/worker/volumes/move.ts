@@ -2,12 +2,13 @@
  * Moves the files of a volume between two nodes. The target pulls them in passes: while the tasks run, and once more when
  * the owner has locked the volume. Each side treats the other as hostile.
  */
-import { statfs } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import pLimit from 'p-limit'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
+import { computeRoom, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
+import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import {
   alreadyExists,
   EssaimError,
@@ -37,9 +38,6 @@ const SHORT_PASS_MS = 3_000
 const MAX_LIVE_PASSES = 4
 /** Further volumes wait for their first copy. A last pass never waits, because its tasks are stopped. */
 const COPIES_AT_ONCE = 4
-/** A move leaves this much of the target's disk to the node and its tasks: the smaller of the two. */
-const RESERVE_BYTES = 512 * 2 ** 20
-const RESERVE_SHARE = 0.1
 const SPACE_CHECK_MS = 250
 /** How long old copies may take to be deleted, when a move needs their space. */
 const PURGE_WAIT_MS = 3_000
@@ -214,8 +212,7 @@ const toRequest = ({ volume, operation }: VolumeJob, last: boolean): PassRequest
 
 /** Returns how many bytes a move may still write. Negative if it has used a part of the reserve. */
 async function usableSpace(folder: string): Promise<number> {
-  const { blocks, bavail, bsize } = await statfs(folder)
-  return bavail * bsize - Math.min(RESERVE_BYTES, blocks * bsize * RESERVE_SHARE)
+  return computeRoom(await diskSpace(folder), DISK_LIMITS.moves)
 }
 
 function isConnectionLost(error: unknown): boolean {

@@ -11,7 +11,7 @@ import { test, type TestContext } from 'node:test'
 import fc from 'fast-check'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { createLogger } from '../../../src/shared/base/logger.ts'
-import { diskSpace } from '../../../src/daemon/disk/watch.ts'
+import { diskSpace } from '../../../src/shared/base/disk-reserve.ts'
 import { readMachine } from '../../../src/monitoring/history/metrics/machine.ts'
 import {
   adoptLeftControllers,

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { DiskCollection, SPARE_KINDS, type SpareKind } from '../../../src/daemon/disk/collection.ts'
+import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
 import { registerSpareImages } from '../../../src/daemon/disk/spare-images.ts'
 import type { SpareImages } from '../../../src/runtime/image/contract.ts'
 import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { causesShortage, listSignificant, planForCopy, planForLiveData } from '../../../src/shared/disk/plan.ts'
+import { SPARE_KINDS, type SpareKind } from '../../../src/shared/disk/plan.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 type Piece = readonly [kind: SpareKind, percent: number]
@@ -17,16 +19,9 @@ const ONE_OF_EACH = SPARE_KINDS.map((kind): Piece => [kind, 1])
 /** A disk of 100 blocks, on which each piece of spare data takes some. */
 function createDisk(percent: number, given: readonly Piece[], { totalBytes = 5e9, collectAt = 85 } = {}) {
   const state = { percent, pieces: [...given], deleted: [] as string[] }
-  const measure = () => ({
-    blocks: 100,
-    bsize: totalBytes / 100,
-    bavail: 100 - state.percent,
-    bfree: 100 - state.percent,
-    files: 0,
-    ffree: 0,
-  })
+  const measure = () => ({ totalBytes, freeBytes: (totalBytes / 100) * (100 - state.percent) })
   const collection = new DiskCollection(
-    { measure, settle: async () => undefined, clock, logger: silentLogger },
+    { measure, isOneDisk: () => true, settle: async () => undefined, clock, logger: silentLogger },
     collectAt,
   )
   for (const kind of SPARE_KINDS.toReversed())
@@ -45,7 +40,7 @@ function createDisk(percent: number, given: readonly Piece[], { totalBytes = 5e9
 const RUNS = [
   ['nothing below the threshold', 84, {}, []],
   ['only as much as is needed', 85, {}, SPARE_KINDS.slice(0, 5)],
-  ['neither logs nor restore points', 99, {}, SPARE_KINDS.slice(0, -2)],
+  ['neither logs nor restore points', 99, {}, [...SPARE_KINDS.slice(0, 5), 'old-releases']],
   ['only leftovers while a large disk has plenty of space', 90, { totalBytes: 1e12 }, ['ended-tasks', 'unused-images']],
   ['nothing with --collect-at 0', 99, { collectAt: 0 }, []],
 ] as const
@@ -58,7 +53,8 @@ for (const [sentence, percent, options, deleted] of RUNS)
   })
 
 test('work succeeds if it fits without the spare data, and no kind yields while an earlier one is left', async () => {
-  const piece = fc.tuple(fc.constantFrom(...SPARE_KINDS), fc.integer({ min: 1, max: 5 }))
+  const deletable = SPARE_KINDS.filter((kind) => kind !== 'previews' && kind !== 'protected-points')
+  const piece = fc.tuple(fc.constantFrom(...deletable), fc.integer({ min: 1, max: 5 }))
   const property = fc.asyncProperty(
     fc.array(piece, { maxLength: 10 }),
     fc.nat(50),
@@ -89,6 +85,51 @@ test('a build is not repeated for the space that its own cache has taken, nor af
     await assert.rejects(collection.withRoom(build), error)
     assert.equal(attempts, 1)
   }
+})
+
+test('only the growth of live data evicts a protected point, and only after everything else', async () => {
+  const { state, collection } = createDisk(
+    100,
+    SPARE_KINDS.map((kind): Piece => [kind, 0.25]),
+  )
+  const before = { freeBytes: 1e9, liveBytes: 0 }
+  await collection.apply(planForLiveData('disk', before, { freeBytes: 0, liveBytes: 1e8 }))
+  await collection.apply(
+    planForCopy(
+      { purpose: 'restore point', place: 'disk', bytes: 1e9 },
+      collection.measure('disk'),
+      1e8,
+      'restore-points',
+    ),
+  )
+  assert.equal(state.deleted.length, 0)
+  await assert.rejects(collection.withRoom(() => Promise.reject(NO_SPACE)))
+  assert.deepEqual(
+    state.pieces.map(([kind]) => kind),
+    ['previews', 'protected-points'],
+  )
+  await collection.apply(planForLiveData('disk', before, { freeBytes: 0, liveBytes: 9e8 }))
+  assert.deepEqual(state.deleted.slice(-2), ['previews', 'protected-points'])
+})
+
+test('data matters for a shortage by its bytes or by its files, whichever the disk lacks', () => {
+  const pieces = [
+    { bytes: 4e3, files: 1 },
+    { bytes: 9e9, files: 1 },
+    { bytes: 4e6, files: 9e5 },
+  ]
+  const roomy = { totalBytes: 40e9, freeBytes: 20e9, totalInodes: 1e6, freeInodes: 5e5 }
+  for (const [space, cause] of [
+    [{ ...roomy, freeBytes: 0 }, pieces[1]],
+    [{ ...roomy, freeInodes: 0 }, pieces[2]],
+  ] as const) {
+    assert.deepEqual(listSignificant(pieces, space), [cause])
+    assert.deepEqual(
+      pieces.filter((piece) => causesShortage(piece, space)),
+      [cause],
+    )
+  }
+  assert.ok(!pieces.some((piece) => causesShortage(piece, roomy)))
 })
 
 test('a kind that cannot be deleted does not hold the next one back', async () => {

@@ -13,7 +13,7 @@ import { listKeepingManagers, listKeepingWorkers } from '../../../src/manager/st
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { deliver } from '../../../src/stacks/images/delivery.ts'
 import { findObsolete, planKeepers, type ImageInventory } from '../../../src/stacks/images/keep-plan.ts'
-import { computeRoom } from '../../../src/shared/base/disk-reserve.ts'
+import { computeRoom, DISK_LIMITS } from '../../../src/shared/base/disk-limits.ts'
 import { RedactedOutput } from '../../../src/stacks/images/output.ts'
 import type { ImageParts } from '../../../src/stacks/images/parts.ts'
 import { SimClock } from '../../sim/clock.ts'
@@ -298,10 +298,10 @@ test('a build cannot have so many lines of secrets that hiding them blocks its n
 })
 
 test('a disk without inodes has no room for a build', () => {
-  const disk = { blocks: 2 ** 24, bavail: 2 ** 23, bsize: 4_096 }
-  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 9e4 }) < 0)
-  assert.ok(computeRoom({ ...disk, files: 4e6, ffree: 2e5 }) > 0)
-  assert.ok(computeRoom({ ...disk, files: 0, ffree: 0 }) > 0)
+  const disk = { totalBytes: 2 ** 36, freeBytes: 2 ** 35 }
+  assert.ok(computeRoom({ ...disk, totalInodes: 4e6, freeInodes: 9e4 }, DISK_LIMITS.builds) < 0)
+  assert.ok(computeRoom({ ...disk, totalInodes: 4e6, freeInodes: 2e5 }, DISK_LIMITS.builds) > 0)
+  assert.ok(computeRoom({ ...disk, totalInodes: 0, freeInodes: 0 }, DISK_LIMITS.builds) > 0)
 })
 
 test('the images of a Dockerfile are those of the stages that the target needs', () => {

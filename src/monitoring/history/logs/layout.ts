@@ -5,11 +5,12 @@
  *
  * A file's modification time is that of its last line.
  */
-import { readdir, statfs, type FileHandle } from 'node:fs/promises'
+import { readdir, type FileHandle } from 'node:fs/promises'
 import { constants, gunzipSync } from 'node:zlib'
 import { systemErrorCode, unlessMalformed } from '../../../shared/base/errors.ts'
 import { parseTimestampNs } from '../../../runtime/log/format.ts'
-import { computeRoom } from '../../../shared/base/disk-reserve.ts'
+import { computeRoom, DISK_LIMITS } from '../../../shared/base/disk-limits.ts'
+import { diskSpace } from '../../../shared/base/disk-reserve.ts'
 import type { StoredService } from './contract.ts'
 
 /** The kernel takes modification times from a clock that may be a tick behind that of the lines. */
@@ -85,5 +86,5 @@ export async function readFirstNs(handle: FileHandle, isGzip: boolean): Promise<
 
 /** Returns how many more bytes the archive may take from its disk. If negative, it has to free that many. */
 export async function measureRoom(path: string): Promise<number> {
-  return computeRoom(await statfs(path))
+  return computeRoom(await diskSpace(path), DISK_LIMITS.builds)
 }

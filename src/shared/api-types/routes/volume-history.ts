@@ -24,6 +24,8 @@ export const VolumeHistoryEntry = z.object({
   BeforeRelease: INTEGER,
   /** For the kind `replaced`: the volume that has the data. Otherwise ''. */
   KeptAs: TEXT,
+  /** Set for a restore point that its node has no room to restore, even after evicting spare data. An estimate. */
+  LackingBytes: z.optional(INTEGER),
 })
 export type VolumeHistoryEntry = Infer<typeof VolumeHistoryEntry>
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statfsSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import {
@@ -13,7 +14,8 @@ import {
   Volume,
   VolumeOperation,
 } from '../../../../proto/gen/objects.ts'
-import { diskSpace } from '../../../../src/daemon/disk/watch.ts'
+import { DiskCollection } from '../../../../src/daemon/disk/collection.ts'
+import { diskSpaceSync } from '../../../../src/shared/base/disk-reserve.ts'
 import { RestorePoints } from '../../../../src/data/points/index.ts'
 import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
 import { Pool } from '../../../../src/data/replication/pool.ts'
@@ -30,10 +32,17 @@ const assigned = new Map<string, Volume>()
 let dataRoot: string
 let volumes: Volumes
 let points: RestorePoints
+let collection: DiskCollection
 
 async function open(): Promise<void> {
   volumes = new Volumes({ dataRoot, clock, logger })
   await volumes.start()
+  const measure = () => diskSpaceSync(dataRoot)
+  collection = new DiskCollection({ clock, logger, measure, isOneDisk: () => true, settle: async () => undefined }, 85)
+  collection.register('build-caches', {
+    yieldOne: () => rm(join(dataRoot, 'cache'), { force: true }).then(() => false),
+    measure: () => statSync(join(dataRoot, 'cache'), { throwIfNoEntry: false })?.size ?? 0,
+  })
   points = new RestorePoints({
     clock,
     logger,
@@ -50,9 +59,7 @@ async function open(): Promise<void> {
       for (const { volumeId, result } of reports)
         assign(volumeId, { pointOrder: { ...assigned.get(volumeId)!.pointOrder!, result } })
     },
-    measureDisk: () => diskSpace(dataRoot),
-    freeCaches: async () => rmSync(join(dataRoot, 'cache'), { force: true }),
-    measureCaches: async () => statSync(join(dataRoot, 'cache'), { throwIfNoEntry: false })?.size ?? 0,
+    evictions: collection,
     makeRoom: () => Promise.resolve(),
   })
   points.follow()
@@ -239,7 +246,7 @@ test('caches yield first, then older points; the last ones only to live data, an
   await enforce()
   rmSync(join(dataRoot, 'build'))
   await enforce()
-  assert.equal(await points.space.yieldOne(), false)
+  await collection.makeRoom(50 * MB)
   assert.deepEqual(points.space.listLosses(), [])
   for (const [at, left] of [['removed', 'replaced'], ['replaced'], ['replaced']].entries()) {
     fill(fileOf('db', `rows-${at}`), 1.5 * MB)
@@ -252,6 +259,37 @@ test('caches yield first, then older points; the last ones only to live data, an
     'the removed volume gone',
   ])
 })
+
+test('a restore evicts an older point if it then fits, and otherwise its lack of space is known beforehand', async () => {
+  await create('db', Buffer.alloc(20 * MB, 1))
+  for (const release of [1, 2]) await order(release, PointGoal.TAKE)
+  const measureLack = async () => Math.round((await points.space.measureLack(points.store.list().at(-1)!)) / MB)
+  fill(join(dataRoot, 'other'), 2 * MB)
+  assert.equal(await measureLack(), 3)
+  await assert.rejects(stageRestore(), { code: 'no-space' })
+  assert.deepEqual(listIds(), ['r1', 'r2'])
+  rmSync(join(dataRoot, 'other'))
+  fill(join(dataRoot, 'other'), 7 * MB)
+  assert.equal(await measureLack(), 0)
+  await stageRestore()
+  assert.deepEqual(listIds(), ['r2'])
+})
+
+for (const [sentence, pointBytes, disposable] of [
+  ['is too small to help', 4_000, false],
+  ['would only make room for a preview', 6 * MB, true],
+] as const)
+  test(`the last point stays on a full disk if it ${sentence}`, async () => {
+    await create('db', Buffer.alloc(pointBytes, 1))
+    await order(1, PointGoal.TAKE)
+    assign('db', { pointOrder: undefined })
+    await create('greedy', '')
+    assign('greedy', { origin: { ...assigned.get('greedy')!.origin!, disposable } })
+    await enforce()
+    fill(fileOf('greedy'), MB)
+    await enforce()
+    assert.deepEqual(listIds(), ['r1'])
+  })
 
 test('a copy on btrfs shares its blocks with the original', async () => {
   const script =

@@ -1,0 +1,65 @@
+/** The thresholds of free disk space, from the first that a filling disk reaches to the last. Pure. */
+
+export interface Space {
+  readonly freeBytes: number
+  readonly totalBytes: number
+  /** Absent or 0 if the file system has no fixed number of inodes. */
+  readonly freeInodes?: number
+  readonly totalInodes?: number
+}
+
+/**
+ * A file system has reached a limit if less than both the share and the number is free. With the share alone, a large disk
+ * would count as full with many gigabytes left. With the number alone, a small one always would.
+ */
+export interface SpaceLimit {
+  readonly share: number
+  readonly bytes: number
+  readonly inodes: number
+  /** Default: `share`. */
+  readonly inodeShare?: number
+}
+
+export const DISK_LIMITS = {
+  /** No restore point is made, spare ones are evicted, and a preview that causes this is stopped. */
+  short: { share: 0.11, bytes: 11e9, inodes: 1.1e6 },
+  /** `essaim status` warns. */
+  fillingUp: { share: 0.1, bytes: 10e9, inodes: 1e6 },
+  /** Builds, uploads and archived logs leave this to Raft and to the tasks. */
+  builds: { share: 0.1, bytes: 2 ** 30, inodes: 100_000 },
+  /** A volume that moves here leaves this. */
+  moves: { share: 0.1, bytes: 2 ** 29, inodes: 10_000 },
+  /** Restores, backups and other copies within the node leave this. */
+  copies: { share: 0.05, bytes: 2 ** 30, inodes: 10_000 },
+  /** Protected restore points may be evicted, to keep live data writable. */
+  critical: { share: 0.04, bytes: 512e6, inodes: 10_000 },
+  /** New tasks start on other nodes. */
+  nearlyFull: { share: 0.05, bytes: 2 ** 28, inodes: 10_000, inodeShare: 0.02 },
+  /** `essaim status` calls it critical. */
+  full: { share: 0.02, bytes: 100e6, inodes: 10_000 },
+} as const satisfies Record<string, SpaceLimit>
+
+export interface Amount {
+  readonly bytes: number
+  readonly files: number
+}
+
+/** Returns how much is free on this file system at the limit. */
+export function computeThreshold({ totalBytes, totalInodes = 0 }: Space, limit: SpaceLimit): Amount {
+  return {
+    bytes: Math.min(totalBytes * limit.share, limit.bytes),
+    files: Math.min(totalInodes * (limit.inodeShare ?? limit.share), limit.inodes),
+  }
+}
+
+/** Returns what the file system lacks; undefined if it has not reached the limit. */
+export function findLack(space: Space, limit: SpaceLimit): keyof Amount | undefined {
+  const { bytes, files } = computeThreshold(space, limit)
+  if (space.freeBytes < bytes) return 'bytes'
+  return (space.freeInodes ?? 0) < files ? 'files' : undefined
+}
+
+/** Returns how many bytes can be written before the limit. Negative beyond it, also for lack of inodes. */
+export function computeRoom(space: Space, limit: SpaceLimit): number {
+  return findLack(space, limit) === 'files' ? -1 : space.freeBytes - computeThreshold(space, limit).bytes
+}

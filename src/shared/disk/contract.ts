@@ -1,0 +1,25 @@
+/** How the parts of a node offer what they can do without, and ask for space. */
+import type { Space } from '../base/disk-limits.ts'
+import type { EvictionPlan, Place, SpareKind } from './plan.ts'
+
+export interface Shortage extends Pick<EvictionPlan, 'minAgeMs'> {
+  readonly lackingBytes: number
+  readonly space: Space
+}
+
+export interface SpareData {
+  /** Evicts the least valuable piece, and returns true or its name. Returns false if another call would evict nothing more. */
+  yieldOne(shortage: Shortage): Promise<boolean | string>
+  /** Estimates how many bytes it could free in all. */
+  measure?(): Promise<number> | number
+}
+
+export interface Evictions {
+  /** Within a kind, what is registered first is evicted first. @param place default: `root` */
+  register(kind: SpareKind, data: SpareData, place?: Place): void
+  /** Evicts until the plan is met, as far as that is possible. A deletion that fails is logged and skipped. */
+  apply(plan: EvictionPlan): Promise<void>
+  measure(place: Place): Space
+  /** Estimates the bytes that caches and old releases could free. It reads all directories of the build caches. */
+  measureSpare(place?: Place): Promise<number>
+}

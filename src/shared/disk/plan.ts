@@ -1,0 +1,174 @@
+/**
+ * Decides what a node evicts when it needs disk space, and in which order. Pure. src/daemon/disk/collection.ts carries the
+ * plans out, and docs/design/disk.md gives the reasons.
+ */
+import { computeRoom, computeThreshold, DISK_LIMITS, findLack } from '../base/disk-limits.ts'
+import type { Amount, Space, SpaceLimit } from '../base/disk-limits.ts'
+
+/** The first kind is evicted first. A preview is only stopped. */
+export const SPARE_KINDS = [
+  'ended-tasks',
+  'unpacked-layers',
+  'uploads',
+  'build-caches',
+  'unused-images',
+  'moved-volumes',
+  'old-releases',
+  'previews',
+  'old-logs',
+  'restore-points',
+  'protected-points',
+] as const
+export type SpareKind = (typeof SPARE_KINDS)[number]
+
+/** The data root, the local volumes, and the pool of replicated ones. The first two usually share a file system. */
+export type Place = 'root' | 'disk' | 'pool'
+
+export interface EvictionPlan {
+  /** For the log, as a clause. */
+  readonly reason: string
+  readonly place: Place
+  /** In the order of their eviction. */
+  readonly kinds: readonly SpareKind[]
+  /** Younger leftovers of tasks stay. */
+  readonly minAgeMs: number
+  /** Returns how many bytes this kind should still free. */
+  computeLack(space: Space, kind: SpareKind): number
+}
+
+/** Nobody misses these, so they go even while a large disk has `PLENTY_BYTES` free. */
+const LEFTOVERS: readonly SpareKind[] = ['ended-tasks', 'unused-images']
+/** Just above `DISK_LIMITS.short`. */
+const PLENTY_BYTES = 12e9
+/** A cleanup frees this much beyond `--collect-at`, so that the next one has nothing to do. A retry gets as much more. */
+const MARGIN_PERCENT = 5
+const MAX_RETRY_BYTES = 5e9
+/** Younger leftovers may still be needed: an image whose container is not created yet, or a task that a user inspects. */
+const MIN_AGE_MS = 10 * 60_000
+/** At this disk use, even logs may soon fail to be written. */
+const URGENT_PERCENT = 95
+const MIN_AGE_WHEN_URGENT_MS = 60_000
+/** Less than this share of `DISK_LIMITS.critical` neither causes a shortage nor ends one. */
+const NEGLIGIBLE_SHARE = 0.1
+/** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
+const POOL_BUDGET = { bytes: 2e9, factor: 4 }
+
+const toBytes = ({ totalBytes }: Space, percent: number): number => (totalBytes * percent) / 100
+const upTo = (last: SpareKind): readonly SpareKind[] => SPARE_KINDS.slice(0, SPARE_KINDS.indexOf(last) + 1)
+
+/** Stopping a preview makes no room. It only keeps a shortage from growing. */
+const deletableUpTo = (last: SpareKind): readonly SpareKind[] => upTo(last).filter((kind) => kind !== 'previews')
+
+function untilFits(bytes: number, limit: SpaceLimit): Pick<EvictionPlan, 'minAgeMs' | 'computeLack'> {
+  return { minAgeMs: MIN_AGE_WHEN_URGENT_MS, computeLack: (space) => bytes - computeRoom(space, limit) }
+}
+
+/** Returns true if the disk is about as full as a cleanup leaves it. More spare data would only push other data out. */
+export function isCrowded(space: Space, atPercent: number): boolean {
+  return (
+    atPercent > 0 && space.freeBytes < Math.min(toBytes(space, 100 - atPercent + 3 * MARGIN_PERCENT), 2 * PLENTY_BYTES)
+  )
+}
+
+/** Brings the disk below `--collect-at`. Logs and the data of volumes cannot be made again, so they wait for a real need. */
+export function planCleanup(before: Space, atPercent: number): EvictionPlan {
+  const isDue = before.freeBytes <= toBytes(before, 100 - atPercent)
+  const wanted = toBytes(before, 100 - atPercent + MARGIN_PERCENT)
+  return {
+    reason: `the disk is ${atPercent} % full`,
+    place: 'root',
+    kinds: isDue ? upTo('old-releases').filter((kind) => kind !== 'moved-volumes') : [],
+    minAgeMs: before.freeBytes <= toBytes(before, 100 - URGENT_PERCENT) ? MIN_AGE_WHEN_URGENT_MS : MIN_AGE_MS,
+    computeLack: ({ freeBytes }, kind) =>
+      (LEFTOVERS.includes(kind) ? wanted : Math.min(wanted, PLENTY_BYTES)) - freeBytes,
+  }
+}
+
+export function planForBuild(bytes: number): EvictionPlan {
+  const reason = 'a build or an upload needs space'
+  return { reason, place: 'root', kinds: deletableUpTo('restore-points'), ...untilFits(bytes, DISK_LIMITS.builds) }
+}
+
+/** Gives work that has failed on a full disk more room than it had `before`. */
+export function planForRetry(before: Space): EvictionPlan {
+  const wanted = before.freeBytes + Math.min(toBytes(before, MARGIN_PERCENT), MAX_RETRY_BYTES)
+  return { ...planForBuild(0), reason: 'an image did not fit', computeLack: ({ freeBytes }) => wanted - freeBytes }
+}
+
+export interface CopyNeed {
+  readonly purpose: 'restore point' | 'restore'
+  readonly place: Place
+  readonly bytes: number
+}
+
+/** A user waits for a restore, so it may fill the disk further than a precaution may. */
+const COPY_LIMITS = { 'restore point': DISK_LIMITS.short, restore: DISK_LIMITS.copies }
+
+/** Returns how many bytes must be freed for a copy; 0 or less if it fits. */
+export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): number =>
+  bytes - computeRoom(space, COPY_LIMITS[purpose])
+
+/**
+ * Makes room for a copy. If it would not fit anyway, nothing irreplaceable is evicted.
+ *
+ * @param spareBytes how much the kinds up to `last` can free. It does not count unused images, so a restore tries those
+ */
+export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, last: SpareKind): EvictionPlan {
+  const { purpose, place, bytes } = need
+  const whenTooLarge = purpose === 'restore' ? upTo('moved-volumes') : []
+  const kinds = computeCopyLack(need, space) <= spareBytes ? deletableUpTo(last) : whenTooLarge
+  return { reason: `a ${purpose} needs space`, place, kinds, ...untilFits(bytes, COPY_LIMITS[purpose]) }
+}
+
+/** Ends a shortage that no work of the node has asked for. @param last the last kind that may be evicted */
+export function planForShortage(place: Place, last: Exclude<SpareKind, 'protected-points'>): EvictionPlan {
+  return { reason: 'space is short', place, kinds: upTo(last), ...untilFits(0, DISK_LIMITS.short) }
+}
+
+/** The state of a place at one time. Two of them show who has used its space. */
+export interface Baseline {
+  readonly freeBytes: number
+  /** The size of its volumes, except those of previews. */
+  readonly liveBytes: number
+}
+
+/** Returns true if space is critical and has halved. Only then is it worth measuring the volumes. */
+export const isRunningOut = (before: Baseline, space: Space): boolean =>
+  computeRoom(space, DISK_LIMITS.critical) < 0 && before.freeBytes > 2 * space.freeBytes
+
+/** Protected points are evicted only if the growth of live data explains at least half of the lost space. */
+export function planForLiveData(place: Place, before: Baseline, now: Baseline): EvictionPlan {
+  const isCause = now.liveBytes - before.liveBytes >= (before.freeBytes - now.freeBytes) / 2
+  return {
+    reason: 'live data needs the space',
+    place,
+    kinds: isCause ? SPARE_KINDS : [],
+    ...untilFits(0, DISK_LIMITS.critical),
+  }
+}
+
+/**
+ * Returns the pieces that matter for a shortage, in their order. It leaves out the smallest ones, as long as their sum is
+ * negligible. Evicting those would not help, and they are not to blame.
+ */
+export function listSignificant<Piece extends Amount>(pieces: readonly Piece[], space: Space): readonly Piece[] {
+  const unit = findLack(space, DISK_LIMITS.critical) ?? findLack(space, DISK_LIMITS.short) ?? 'bytes'
+  let allowance = computeThreshold(space, DISK_LIMITS.critical)[unit] * NEGLIGIBLE_SHARE
+  const significant = new Set<Piece>()
+  for (const piece of pieces.toSorted((a, b) => a[unit] - b[unit])) {
+    allowance -= piece[unit]
+    if (allowance < 0) significant.add(piece)
+  }
+  return pieces.filter((piece) => significant.has(piece))
+}
+
+/** Returns true if a preview must not run. The less is free, the less it may have written. */
+export function causesShortage(written: Amount, space: Space): boolean {
+  const unit = findLack(space, DISK_LIMITS.short)
+  if (unit === undefined || listSignificant([written], space).length === 0) return false
+  const free = unit === 'bytes' ? space.freeBytes : (space.freeInodes ?? 0)
+  return written[unit] >= Math.min(free, computeThreshold(space, DISK_LIMITS.critical)[unit])
+}
+
+export const exceedsPoolBudget = (pool: { readonly usedBytes: number; readonly volumeBytes: number }): boolean =>
+  pool.usedBytes > POOL_BUDGET.bytes + POOL_BUDGET.factor * pool.volumeBytes
