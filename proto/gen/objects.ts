@@ -1041,6 +1041,15 @@ export interface ReleasePoint {
     | undefined;
   /** Why there is no point, as a clause. */
   readonly failure: string;
+  /** Set for a point that is made only because new code may migrate when it starts. The release goes on without it. */
+  readonly bestEffort?: ReleasePoint_BestEffort | undefined;
+}
+
+export interface ReleasePoint_BestEffort {
+  /** When the release began to wait for it, by the store's clock; 0 before that. */
+  readonly dueAtMs: number;
+  /** It has failed because the pause was too long. */
+  readonly wasTooBusy: boolean;
 }
 
 export interface ReleaseStep {
@@ -2090,7 +2099,11 @@ export interface PointOrder {
   /** The node and the `secret_hash` that the volume had when the point was ordered. */
   readonly nodeId: string;
   readonly dataId: string;
-  readonly result: PointResult | undefined;
+  readonly result:
+    | PointResult
+    | undefined;
+  /** See `ReleasePoint.best_effort`. */
+  readonly isBestEffort?: boolean | undefined;
 }
 
 export interface PointResult {
@@ -8451,6 +8464,7 @@ function createBaseReleasePoint(): ReleasePoint {
     goal: undefined,
     point: undefined,
     failure: "",
+    bestEffort: undefined,
   };
 }
 
@@ -8479,6 +8493,9 @@ export const ReleasePoint = {
     }
     if (message.failure !== "") {
       writer.uint32(66).string(message.failure);
+    }
+    if (message.bestEffort !== undefined) {
+      ReleasePoint_BestEffort.encode(message.bestEffort, writer.uint32(1202).fork()).ldelim();
     }
     return writer;
   },
@@ -8546,6 +8563,13 @@ export const ReleasePoint = {
 
           message.failure = reader.string();
           continue;
+        case 150:
+          if (tag !== 1202) {
+            break;
+          }
+
+          message.bestEffort = ReleasePoint_BestEffort.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8570,6 +8594,65 @@ export const ReleasePoint = {
       ? RestorePoint.fromPartial(object.point)
       : undefined;
     message.failure = object.failure ?? "";
+    message.bestEffort = (object.bestEffort !== undefined && object.bestEffort !== null)
+      ? ReleasePoint_BestEffort.fromPartial(object.bestEffort)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseReleasePoint_BestEffort(): ReleasePoint_BestEffort {
+  return { dueAtMs: 0, wasTooBusy: false };
+}
+
+export const ReleasePoint_BestEffort = {
+  encode(message: ReleasePoint_BestEffort, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.dueAtMs !== 0) {
+      writer.uint32(8).int64(message.dueAtMs);
+    }
+    if (message.wasTooBusy !== false) {
+      writer.uint32(16).bool(message.wasTooBusy);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ReleasePoint_BestEffort {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseReleasePoint_BestEffort() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.dueAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.wasTooBusy = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ReleasePoint_BestEffort>): ReleasePoint_BestEffort {
+    return ReleasePoint_BestEffort.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ReleasePoint_BestEffort>): ReleasePoint_BestEffort {
+    const message = createBaseReleasePoint_BestEffort() as any;
+    message.dueAtMs = object.dueAtMs ?? 0;
+    message.wasTooBusy = object.wasTooBusy ?? false;
     return message;
   },
 };
@@ -16635,6 +16718,7 @@ function createBasePointOrder(): PointOrder {
     nodeId: "",
     dataId: "",
     result: undefined,
+    isBestEffort: undefined,
   };
 }
 
@@ -16672,6 +16756,9 @@ export const PointOrder = {
     }
     if (message.result !== undefined) {
       PointResult.encode(message.result, writer.uint32(90).fork()).ldelim();
+    }
+    if (message.isBestEffort !== undefined) {
+      writer.uint32(1200).bool(message.isBestEffort);
     }
     return writer;
   },
@@ -16760,6 +16847,13 @@ export const PointOrder = {
 
           message.result = PointResult.decode(reader, reader.uint32());
           continue;
+        case 150:
+          if (tag !== 1200) {
+            break;
+          }
+
+          message.isBestEffort = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16787,6 +16881,7 @@ export const PointOrder = {
     message.result = (object.result !== undefined && object.result !== null)
       ? PointResult.fromPartial(object.result)
       : undefined;
+    message.isBestEffort = object.isBestEffort ?? undefined;
     return message;
   },
 };

@@ -66,10 +66,14 @@ export class OrderRun {
   /** Takes the point of these volumes at one moment. A volume that cannot be prepared does not stop the others. */
   take(volumes: readonly OrderedVolume[]): void {
     if (volumes[0] === undefined) return
-    const { id, release, maxPauseMs } = volumes[0].pointOrder
+    const { id, release, maxPauseMs, isBestEffort } = volumes[0].pointOrder
     for (const volume of volumes) this.#enqueue([volume], () => this.#prepare(volume, PointState.WORKING))
     this.#enqueue(volumes, async (open) => {
-      await this.#parts.capture.take(open, { id, beforeRelease: release }, { maxPauseMs, signal: this.#abort.signal })
+      await this.#parts.capture.take(
+        open,
+        { id, beforeRelease: release, isBestEffort },
+        { maxPauseMs, signal: this.#abort.signal },
+      )
       for (const volume of open) this.#answerIfTaken(volume)
     })
   }

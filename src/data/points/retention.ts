@@ -20,6 +20,8 @@ export interface Retained {
   readonly timeMs: number
   readonly beforeRelease: number
   readonly isSnapshot: boolean
+  /** Such points are counted separately, so that they never expire the point of a declared migration. */
+  readonly isBestEffort: boolean
   readonly volume: { readonly id: string; readonly origin?: Pick<DataOrigin, 'disposable' | 'release'> | undefined }
 }
 
@@ -36,7 +38,10 @@ function withLater<Point extends Retained>(points: readonly Point[]) {
 function countLaterReleases<Point extends Retained>(points: readonly Point[]): ReadonlyMap<Point, number> {
   const counts = new Map<Point, number>()
   const ofReleases = points.filter(({ kind }) => kind === PointKind.RELEASE)
-  for (const own of Map.groupBy(ofReleases, ({ volume }) => volume.id).values()) {
+  for (const own of Map.groupBy(
+    ofReleases,
+    ({ volume, isBestEffort }) => `${volume.id}/${String(isBestEffort)}`,
+  ).values()) {
     const firstAttempts = own.filter(({ volume }, index) => {
       return volume.origin === undefined || volume.origin.release !== own[index - 1]?.volume.origin?.release
     })
@@ -99,7 +104,7 @@ export function rankForDeletion<Point extends Retained>(
   points: readonly Point[],
 ): Record<'spare' | 'last', readonly Point[]> {
   const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
-  const releases = ofKind(PointKind.RELEASE)
+  const releases = ofKind(PointKind.RELEASE).toSorted((a, b) => Number(b.isBestEffort) - Number(a.isBestEffort))
   const laterReleases = countLaterReleases(points)
   const newest = new Set(releases.filter((point) => laterReleases.get(point) === 0))
   return {

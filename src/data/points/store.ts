@@ -11,6 +11,7 @@ export interface StoredPoint extends RestorePoint {
   readonly data: KeptData
   /** It is in the pool, and shares its unchanged blocks with the volume. */
   readonly isSnapshot: boolean
+  readonly isBestEffort: boolean
 }
 
 /** Returns what stays with a volume's data: enough to create it again, with its owner and its placement. */
@@ -94,6 +95,7 @@ function toPoint(data: KeptData, nodeId: string): StoredPoint {
     volume,
     data,
     isSnapshot: data.driver === REPLICATED,
+    isBestEffort: point?.isBestEffort === true,
   }
   if (point !== undefined) {
     const kind = point.beforeRelease === undefined ? PointKind.PERIODIC : PointKind.RELEASE

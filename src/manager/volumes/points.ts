@@ -26,7 +26,9 @@ const DEFAULT_MAX_BYTES = 5e9
 const DEFAULT_MAX_PAUSE_MS = 10_000
 const MAX_REASON_LENGTH = 1_000
 
-export interface NewPointOrder extends Partial<Pick<PointOrder, 'image' | 'required' | 'maxBytes' | 'maxPauseMs'>> {
+export interface NewPointOrder extends Partial<
+  Pick<PointOrder, 'image' | 'required' | 'maxBytes' | 'maxPauseMs' | 'isBestEffort'>
+> {
   /** The id of the point: up to 64 letters, digits and hyphens. A volume must not get the same one twice. */
   readonly id: string
   readonly goal: PointGoal
@@ -83,7 +85,17 @@ export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>
     maxPauseMs = DEFAULT_MAX_PAUSE_MS,
   } = order
   const release = view.get('release', order.release)?.number ?? 0
-  const wanted = { id, goal, image, required, maxBytes, maxPauseMs, release, releaseId: order.release }
+  const wanted = {
+    id,
+    goal,
+    image,
+    required,
+    maxBytes,
+    maxPauseMs,
+    release,
+    releaseId: order.release,
+    isBestEffort: order.isBestEffort,
+  }
   for (const volume of volumes.flatMap((each) => view.get('volume', each.id) ?? [])) {
     if (volume.pointOrder?.id === id && volume.pointOrder.goal === goal) continue
     const obstacle = findPointObstacle(view, volume, goal === PointGoal.COMPARE ? Infinity : maxBytes)

@@ -247,6 +247,8 @@ export interface PointFacts {
   readonly sizeBytes: number
   /** The number of the release that has ordered it. Absent for a periodic point. */
   readonly beforeRelease?: number
+  /** That release had only new code for this volume, and no declared migration. */
+  readonly isBestEffort?: boolean | undefined
   /** Only for a periodic point. The volume has another mark after each change. */
   readonly changeMark?: string
 }

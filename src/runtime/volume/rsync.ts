@@ -63,7 +63,8 @@ export async function copyFolder(
   target: string,
   options: PassOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
 ): Promise<PassMark> {
-  const mark = await markPass(source, options.clock)
+  // A new mark syncs the whole file system, which frozen containers must not wait for. The old one stays valid.
+  const mark = options.live || options.since === undefined ? await markPass(source, options.clock) : options.since
   await truncateOutdated(target, changedFiles(source, options.since, options.clock))
   if (options.since === undefined) await maybeShareBlocks(source, target, options)
   const rsync = runConfined({

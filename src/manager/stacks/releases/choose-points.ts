@@ -2,10 +2,11 @@
 import { PointKind } from '../../../../proto/gen/objects.ts'
 import type { Release, ReleasePoint, ReleaseService, RestorePoint } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
+import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listMigrationRuns } from '../../volumes/index.ts'
 import { mayBeUnsaved } from '../../volumes/writers.ts'
-import { listChangedData, listLaterReleases } from './data-history.ts'
+import { isDispensable, listChangedData, listLaterReleases, mayHaveMigratedAtStart } from './data-history.ts'
 import { isOtherServer } from './databases.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, specLeftBy } from './records.ts'
@@ -77,7 +78,7 @@ function listFirstPoints(
       const { volumeId, volumeName, point, failure } = entry
       if (seen.has(volumeId) || keep.includes(volumeName) || !isKnownTo(view, code, entry)) continue
       seen.add(volumeId)
-      if (lacksUnsavedData(view, entry)) continue
+      if (lacksUnsavedData(view, entry) || isDispensable(release, entry)) continue
       const lack = `release ${release.number} has no restore point of ${volumeName}, because ${failure || 'it has ended too early'}`
       if (point === undefined) throw refuseUnlessKept(code.stack, volumeName, lack)
       points.push(point)
@@ -106,7 +107,9 @@ function mayHaveChanged(view: ReadView, release: Release, isWriter: (entry: Rele
   const writers = contentOf(view, release).services.filter(isWriter)
   return writers.some((entry) => {
     if (!isDatabase(view, entry)) return runs.some(({ name }) => name === entry.name)
-    return runs.length > 0 || isOtherServer(specLeftBy(release, entry), entry.before, true)
+    const servesNewCode =
+      mayHaveMigratedAtStart(release) && findServiceDatabase(entry.spec?.task)?.database.mayHaveNoFiles !== true
+    return runs.length > 0 || servesNewCode || isOtherServer(specLeftBy(release, entry), entry.before, true)
   })
 }
 

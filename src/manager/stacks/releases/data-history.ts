@@ -6,7 +6,7 @@ import { isLost } from '../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../volumes/index.ts'
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../volumes/index.ts'
 import { imageOf } from './databases.ts'
-import { contentOf, isChange, isSameVersion, listReleases, releaseId, specLeftBy } from './records.ts'
+import { contentOf, isChange, isSameVersion, isWrite, listReleases, releaseId, specLeftBy } from './records.ts'
 import { runsOnce } from './specs.ts'
 
 /** Returns true once a rollback has put the older data in place. */
@@ -19,10 +19,24 @@ export function listChangedData(view: ReadView, release: Release): readonly Rele
   if (hasExchangedData(release) || listMigrationRuns(view, release).length > 0) return points
   const hasStarted = (kind: StepKind, name: string): boolean =>
     steps.some((step) => step.kind === kind && step.name === name && step.startedAtMs > 0)
-  return points.filter(
-    ({ database }) => hasStarted(StepKind.UPDATE, database) && !hasStarted(StepKind.REVERT, database),
+  return points.filter(({ database, bestEffort }) =>
+    bestEffort ? hasWritten(release) : hasStarted(StepKind.UPDATE, database) && !hasStarted(StepKind.REVERT, database),
   )
 }
+
+const hasWritten = ({ steps }: Release): boolean => steps.some((step) => isWrite(step) && step.startedAtMs > 0)
+
+/** Returns true if the release has started new code, and does not declare what changes its data. */
+export function mayHaveMigratedAtStart(release: Release): boolean {
+  return release.points.length > 0 && release.points.every(({ bestEffort }) => bestEffort) && hasWritten(release)
+}
+
+/** Beside a declared migration, a volume without its best-effort point stays as it is. Otherwise it may be the one with SQLite. */
+export const isDispensable = (release: Release, { bestEffort, point }: ReleasePoint): boolean =>
+  bestEffort !== undefined &&
+  point === undefined &&
+  release.steps.some(({ kind }) => kind === StepKind.JOB) &&
+  !mayHaveMigratedAtStart(release)
 
 /** A variable that changes an image brings new code too. */
 export function isDeployment(view: ReadView, release: Release): boolean {
@@ -124,7 +138,7 @@ export function describeLeftRun(run: MigrationRun): string {
 
 /** Returns true if the release has changed data, and has a point on a living node for all of it. */
 export function hasAllPoints(view: ReadView, release: Release): boolean {
-  const changed = listChangedData(view, release)
+  const changed = listChangedData(view, release).filter((entry) => !isDispensable(release, entry))
   return (
     changed.length > 0 && changed.every(({ point }) => point !== undefined && !isLost(view.get('node', point.nodeId)))
   )

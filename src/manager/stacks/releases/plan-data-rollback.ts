@@ -19,7 +19,13 @@ import { listMigrationRuns } from '../../volumes/index.ts'
 import { mayBeUnsaved, UNSAVED } from '../../volumes/writers.ts'
 import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
 import { describeLeftRun, findCodeAfter, findLastDeployment, findStateBefore, findStateFor } from './data-history.ts'
-import { adviseUndo, hasExchangedData, isDeployment, listLaterReleases } from './data-history.ts'
+import {
+  adviseUndo,
+  hasExchangedData,
+  isDeployment,
+  listLaterReleases,
+  mayHaveMigratedAtStart,
+} from './data-history.ts'
 import type { Draft } from './draft.ts'
 import { findLiveTask } from './observe.ts'
 import { after, sortByNeeds } from './order.ts'
@@ -104,10 +110,13 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
 function describeEarlierAttempts(view: ReadView, target: Release, code: Release): readonly string[] {
   const failed = listLaterReleases(view, code).filter(({ number }) => number <= target.number)
   const runs = failed.flatMap((release) => listMigrationRuns(view, release))
-  if (runs.length === 0) return []
+  const starts = failed
+    .filter(mayHaveMigratedAtStart)
+    .map(({ number }) => `what the failed release ${number} has written stays in place`)
+  if (runs.length + starts.length === 0) return []
   const command = `essaim stack rollback --data ${code.stack} ${code.number}`
   const advice = `only if that has done damage too: "${command}" goes further back, and also drops all that was written since`
-  return [...runs.map(describeLeftRun), advice]
+  return [...runs.map(describeLeftRun), ...starts, advice]
 }
 
 const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] =>

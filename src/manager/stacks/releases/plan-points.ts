@@ -11,9 +11,9 @@ import { isChange, isWrite, newStep } from './records.ts'
 import { findForeignUser, hasPeers, isDatabase, listUnmanagedData, listWrittenVolumes, writesTo } from './stack-data.ts'
 
 /** All points are ordered in one transaction, and restored in one. */
-const MAX_POINTS = 50
+export const MAX_POINTS = 50
 
-interface Changes {
+export interface Changes {
   readonly services: readonly ReleaseService[]
   readonly steps: readonly ReleaseStep[]
 }

@@ -20,6 +20,7 @@ import { checkAuthors } from './authors.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
+import { planCodePoints } from './plan-code-points.ts'
 import { listContainmentWarnings, planDefaultContainment } from './plan-containment.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
@@ -171,7 +172,8 @@ function planDataSteps(
   const steps = dataFrom === '' ? planned.steps : planCopyStep(draft, dataFrom, planned)
   // Data that a copy replaces is kept anyway.
   if (restoresData({ Changes: draft.changes })) return { steps, points: [] }
-  const points = planPoints(draft, planned)
+  const declared = planPoints(draft, planned)
+  const points = [...declared, ...planCodePoints(draft, planned, declared)]
   return { steps: withPointStep(steps, points), points }
 }
 

@@ -3,6 +3,7 @@
  * comes just before a migration, or between the old and the new server of a database.
  */
 import {
+  PointFailure,
   PointGoal,
   PointKind,
   ReleaseOrigin,
@@ -14,8 +15,9 @@ import {
   type Volume,
 } from '../../../../proto/gen/objects.ts'
 import { REPLICATED } from '../../../shared/replication/index.ts'
-import { followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
+import { endPointOrder, followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
 import { imageOf } from './databases.ts'
+import { BEST_EFFORT_LIMITS } from './plan-code-points.ts'
 import { formatObstacle } from './plan-points.ts'
 import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
@@ -24,16 +26,18 @@ import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
 
 /** A demanded point may cost as much as a backup. */
 const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 }
+/** A release waits this long for the copies of best-effort points, and as long again for their capture. */
+const PATIENCE_MS = { usual: 30_000, required: 10 * 60_000 }
 
 export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
 
 /** A release keeps the promises of its plan. But a rollback of code may be urgent, and must also work on a full disk. */
-const needsPoints = ({ release }: Run): boolean => release.origin !== ReleaseOrigin.ROLLBACK
+const isBinding = ({ release }: Run, { bestEffort }: ReleasePoint): boolean =>
+  release.origin !== ReleaseOrigin.ROLLBACK && bestEffort === undefined
 
 /** Returns a failed point that stops the release. The plan has warned of those that were never ordered. */
 function findMissed(run: Run): ReleasePoint | undefined {
-  if (!needsPoints(run)) return undefined
-  return run.release.points.find(({ goal, failure }) => goal !== undefined && failure !== '')
+  return run.release.points.find((each) => isBinding(run, each) && each.goal !== undefined && each.failure !== '')
 }
 
 /** Returns true if a failed point has kept the new image of this database from starting. */
@@ -50,9 +54,31 @@ export function collectPoints(run: Run): void {
     if (progress.state === 'taken') change(run, planned, { point: progress.point })
     if (progress.state !== 'failed') continue
     const failure = (planned.required ? progress.reason : formatObstacle(progress)) || 'its node has failed'
-    change(run, planned, { failure })
-    if (!needsPoints(run)) run.note(`volume ${planned.volumeName} got no restore point, because ${failure}`)
+    if (planned.bestEffort && progress.cause === PointFailure.PAUSE_TOO_LONG)
+      change(run, planned, { bestEffort: { ...planned.bestEffort, wasTooBusy: true } })
+    recordFailure(run, planned, failure)
   }
+}
+
+function recordFailure(run: Run, planned: ReleasePoint, failure: string): void {
+  change(run, planned, { failure })
+  if (!isBinding(run, planned)) run.note(`volume ${planned.volumeName} got no restore point, because ${failure}`)
+}
+
+/** Takes the best-effort points before the release changes its first service. Returns undefined when none is left. */
+function awaitCodePoints(run: Run): StepResult | undefined {
+  for (const planned of run.release.points) {
+    const { bestEffort, required, goal, volumeId, id } = planned
+    if (bestEffort?.dueAtMs === 0) change(run, planned, { bestEffort: { ...bestEffort, dueAtMs: run.nowMs } })
+    if (!bestEffort?.dueAtMs || !isOpen(planned)) continue
+    if (goal !== PointGoal.TAKE && isCopied(run, planned)) continue
+    const limitMs = PATIENCE_MS[required ? 'required' : 'usual'] * (goal === PointGoal.TAKE ? 2 : 1)
+    if (run.nowMs - bestEffort.dueAtMs <= limitMs) continue
+    endPointOrder(run.view, [volumeId], id)
+    recordFailure(run, planned, `its node did not make it within ${limitMs / 1_000} s`)
+  }
+  const open = run.release.points.filter((each) => each.bestEffort && isOpen(each))
+  return open.length > 0 ? takeTogether(run, open) : undefined
 }
 
 export function advancePoints(run: Run, step: ReleaseStep): StepResult {
@@ -66,7 +92,7 @@ export function advancePoints(run: Run, step: ReleaseStep): StepResult {
 
   const open = points.filter(isOpen)
   if (open.length === 0) {
-    run.end(step, points.some(({ point }) => point) ? StepState.DONE : StepState.SKIPPED)
+    run.end(step)
     return CONTINUE
   }
   const unordered = open.filter(({ goal }) => goal === undefined)
@@ -81,9 +107,10 @@ export function advancePoints(run: Run, step: ReleaseStep): StepResult {
 
 /** Orders the points that a step needs before it writes its service. Returns undefined when it may write. */
 export function awaitPoints(run: Run, step: ReleaseStep): StepResult | undefined {
-  const { points } = run.release
   if (findMissed(run) !== undefined) return CONTINUE
-  const open = points.filter(isOpen)
+  const waiting = awaitCodePoints(run)
+  if (waiting !== undefined) return waiting
+  const open = run.release.points.filter(isOpen)
   if (run.isMigration(step)) return open.length > 0 ? takeTogether(run, open) : undefined
 
   const own = open.filter(({ database }) => database === step.name)
@@ -113,15 +140,18 @@ function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): Step
   const changed = points.filter((each) => each.goal !== goal && each.goal !== PointGoal.TAKE)
   if (changed.length === 0) return CONTINUE
   for (const planned of changed) {
-    const { id, volumeId, database, required } = planned
+    const { id, volumeId, database, required, bestEffort } = planned
     const image = goal === PointGoal.TAKE_AT_START ? imageOf(run.entryOf(database).spec) : ''
-    const limits = required ? REQUIRED_LIMITS : {}
+    const limits = {
+      ...(bestEffort && { ...BEST_EFFORT_LIMITS, isBestEffort: true }),
+      ...(required && REQUIRED_LIMITS),
+    }
     orderPoint(run.view, [{ id: volumeId }], {
       id,
       goal,
       release: run.release.id,
       image,
-      required: needsPoints(run),
+      required: isBinding(run, planned),
       ...limits,
     })
     change(run, planned, { goal })

@@ -19,14 +19,10 @@ import { describeUpgrade } from './upgrades.ts'
 export function describeProgress(view: ReadView, release: Release, step: ReleaseStep): string {
   if (step.state === StepState.PENDING)
     return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
+  if (step.kind === StepKind.POINT) return describePoints(release, step)
   if (step.state !== StepState.RUNNING) return ''
   if (step.kind === StepKind.UPDATE && !step.watched) return ''
   if (step.kind === StepKind.STOP) return 'its tasks are stopping'
-  if (step.kind === StepKind.POINT)
-    return release.points
-      .filter(isOpen)
-      .map(({ volumeName }) => volumeName)
-      .join(', ')
   if (step.kind === StepKind.COPY) return `copying ${followCopies(view, step).open.join(', ')}`.trim()
   if (step.kind === StepKind.BUILD)
     return (
@@ -53,4 +49,14 @@ function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, n
   const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined
   if (earlier === undefined) return ''
   return `waits for its earlier run to end${isLost(view.get('node', earlier.nodeId)) ? `: ${formatLostNode(view, earlier)}` : ''}`
+}
+
+/** A user who sees a failure here can still cancel the release. */
+function describePoints({ points }: Release, { state }: ReleaseStep): string {
+  const open = state === StepState.RUNNING ? points.filter(isOpen) : []
+  const failed = points.filter(({ goal, failure }) => goal !== undefined && failure !== '')
+  return [
+    ...open.map(({ volumeName }) => volumeName),
+    ...failed.map(({ volumeName }) => `FAILED for ${volumeName}`),
+  ].join(', ')
 }

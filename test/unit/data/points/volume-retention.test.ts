@@ -12,6 +12,7 @@ const point = (kind: PointKind, timeMs: number, beforeRelease = 0): Retained => 
   timeMs,
   beforeRelease,
   isSnapshot: false,
+  isBestEffort: false,
   volume: { id: 'db' },
 })
 
@@ -107,4 +108,14 @@ test('a jump of the clock expires no earlier point, and the points after it are 
     listExpiredAt(date, [...before, ...after], () => true),
     [after[0]],
   )
+})
+
+test('the points of new code neither expire the point of a migration, nor take its protection', () => {
+  const ofCode = [2, 3, 4, 5].map((release) => ({ ...point(RELEASE, release, release), isBestEffort: true }))
+  const points = [point(RELEASE, 1, 1), ...ofCode]
+  assert.deepEqual(
+    listExpired(points, DAY, () => true),
+    [ofCode[0]],
+  )
+  assert.deepEqual(rankForDeletion(points).last, [ofCode[3], points[0]])
 })

@@ -7,6 +7,7 @@ import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/g
 import {
   ApiSettings,
   DataPlace,
+  PointFailure,
   PointGoal,
   PointResult,
   PointState,
@@ -169,6 +170,45 @@ test('a database without a point stops a rollback with data, until the user keep
     ['shop_db', 'shop_files'].map((name) => volumeOf(scene, name).epoch),
     [0, 1],
   )
+})
+
+const withoutMigration = (number: number): StackSketch => ({
+  name: 'shop',
+  services: { web: { image: `app:${number}`, volume: 'shop_files' }, db: { image: 'postgres:16', volume: 'shop_db' } },
+})
+
+async function startWithoutMigration(refusal?: Refusal): Promise<ReleaseScene> {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  answerOrders(scene, refusal)
+  await scene.deploy(withoutMigration(1))
+  return scene
+}
+
+test('new code gets a point of all volumes without a declared migration', async () => {
+  const scene = await startWithoutMigration()
+  assert.deepEqual((await scene.plan(withoutMigration(1))).Changes, [])
+  await scene.deploy(withoutMigration(2))
+  assert.equal((await scene.deploy(WITH_DATA)).State, 'complete')
+  assert.deepEqual(listRestoredReleases(scene, 3), [2, 2])
+})
+
+test('a node that never answers for the point of new code blocks no release', async () => {
+  const scene = await startWithoutMigration(() => PointResult.create())
+  const { State, Notes } = await scene.deploy(withoutMigration(2))
+  assert.equal(State, 'complete')
+  assert.match(Notes.join(), /shop_db got no restore point, because its node did not make it within 30 s/)
+  await assert.rejects(scene.begin(WITH_DATA), /has no restore point of shop_/)
+})
+
+test('a volume that was too busy twice is not paused for the next new code, and the plan says so', async () => {
+  const scene = await startWithoutMigration(() => ({ ...NO_SPACE, cause: PointFailure.PAUSE_TOO_LONG }))
+  for (const number of [2, 3]) {
+    assert.doesNotMatch((await scene.plan(withoutMigration(number))).Warnings.join(), /too fast/)
+    assert.equal((await scene.deploy(withoutMigration(number))).State, 'complete')
+  }
+  const { Warnings, Changes } = await scene.plan(withoutMigration(4))
+  assert.match(Warnings.join(), /shop_db gets no restore point, because it changes too fast .*"replicated"/)
+  assert.ok(Changes.every(({ Kind }) => Kind !== 'restore point'))
 })
 
 test('an undone migration is not named after the removal of its database service', async () => {

@@ -1,0 +1,106 @@
+/** Plans best-effort restore points of all volumes, because any new code may migrate its data when it starts. */
+import { isDeepStrictEqual } from 'node:util'
+import { PointFailure, ReleasePoint } from '../../../../proto/gen/objects.ts'
+import type { ReleaseService, ServiceSpec, Volume } from '../../../../proto/gen/objects.ts'
+import { imagesIn } from '../../../shared/access/index.ts'
+import { CODE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import { groupVolumes } from '../../backup/coverage.ts'
+import { containerOf } from '../../service-state.ts'
+import type { ReadView } from '../../store/index.ts'
+import { findPointObstacle, POINTS_LABEL } from '../../volumes/index.ts'
+import { mayBeUnsaved } from '../../volumes/writers.ts'
+import type { Draft } from './draft.ts'
+import { formatObstacle, MAX_POINTS, type Changes } from './plan-points.ts'
+import { isWrite, listReleases } from './records.ts'
+import { findForeignUser, hasPeers, isDatabase, listWrittenVolumes, writesTo } from './stack-data.ts'
+
+/** Almost every release makes these points, and nobody has asked for them. */
+export const BEST_EFFORT_LIMITS = { maxBytes: 1e9, maxPauseMs: 2_000 }
+/** After so many pauses in a row that were too long, a volume is left alone until the first of them is this old. */
+const BUSY = { attempts: 2, forMs: 24 * 3_600_000 }
+const TOO_BUSY = 'it changes too fast for a short pause; with the driver "replicated", a restore point needs no copy'
+
+/** @param declared the points for the release's migrations and new database images */
+export function planCodePoints(
+  draft: Draft,
+  changes: Changes,
+  declared: readonly ReleasePoint[],
+): readonly ReleasePoint[] {
+  const { view, stack, number, random } = draft.writer
+  const isPreview = view.byName('gitSource', stack).length > 0
+  if ((view.cluster()?.featureLevel ?? 0) < CODE_POINTS_LEVEL || draft.isRollback || isPreview) return []
+  if (!hasNewCode(view, changes)) return []
+  const written = new Map(
+    changes.services.flatMap((entry) => listWrittenVolumes(view, entry)).map((volume) => [volume.id, volume]),
+  )
+  const listWriters = (volume: Volume) => changes.services.filter(({ spec }) => writesTo(spec, volume))
+  const volumes = [...written.values()]
+    .filter(({ id }) => declared.every(({ volumeId }) => volumeId !== id))
+    .filter((volume) => wantsPoint(draft, volume, listWriters(volume)))
+  const room = Math.max(0, MAX_POINTS - declared.length)
+  for (const { name } of volumes.slice(room))
+    draft.warnings.push(`volume ${name} gets no restore point, because a release makes at most ${MAX_POINTS}`)
+  // The volumes of one id are captured together. A busy database must not cost other services their points.
+  return groupVolumes(volumes.slice(0, room)).flatMap((group) => {
+    const id = `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
+    const required = hasLabel(group.flatMap(listWriters), 'required')
+    return group.map((volume) => planPoint(draft, volume, { id, required }))
+  })
+}
+
+/** A new database image has a point of its own, and changes no other volume. */
+function hasNewCode(view: ReadView, { services, steps }: Changes): boolean {
+  return services
+    .filter((entry) => steps.some((step) => step.name === entry.name && isWrite(step)) && !isDatabase(view, entry))
+    .some(({ spec, before }) => !isDeepStrictEqual(describeCode(spec), describeCode(before)))
+}
+
+/** The files of a project are mounted as images or as configs. */
+function describeCode(spec: ServiceSpec | undefined): readonly (readonly string[])[] {
+  const { command = [], args = [], configs = [] } = containerOf(spec) ?? {}
+  const digests = imagesIn(spec?.task).map((image) => image.replace(/.*@/, ''))
+  return [digests, command, args, configs.map(({ objectName }) => objectName)]
+}
+
+const hasLabel = (services: readonly ReleaseService[], value: string): boolean =>
+  services.some(({ spec }) => spec?.annotations?.labels[POINTS_LABEL] === value)
+
+/** A point pauses every container that uses the volume, so all of them must belong to the stack. */
+function wantsPoint({ writer: { view, stack } }: Draft, volume: Volume, writers: readonly ReleaseService[]): boolean {
+  if (hasLabel(writers, 'off') || writers.some((entry) => hasPeers(view, entry)) || mayBeUnsaved(view, volume))
+    return false
+  const nodeLevel = view.get('node', volume.nodeId)?.description?.featureLevel ?? 0
+  return nodeLevel >= CODE_POINTS_LEVEL && findForeignUser(view, stack, volume) === undefined
+}
+
+function planPoint(
+  draft: Draft,
+  volume: Volume,
+  { id, required }: Pick<ReleasePoint, 'id' | 'required'>,
+): ReleasePoint {
+  const { name } = volume
+  const obstacle =
+    !required && isTooBusy(draft, volume)
+      ? { cause: PointFailure.PAUSE_TOO_LONG, reason: TOO_BUSY }
+      : findPointObstacle(draft.writer.view, volume, required ? Infinity : BEST_EFFORT_LIMITS.maxBytes)
+  const failure = obstacle ? formatObstacle(obstacle) : ''
+  if (obstacle) draft.warnings.push(`volume ${name} gets no restore point, because ${failure}`)
+  else
+    draft.changes.push({
+      Action: 'create',
+      Kind: 'restore point',
+      Name: name,
+      Effect: 'before the new code, if possible',
+    })
+  return ReleasePoint.create({ id, volumeId: volume.id, volumeName: name, required, failure, bestEffort: {} })
+}
+
+function isTooBusy({ writer: { view, stack, nowMs } }: Draft, { id, driver }: Volume): boolean {
+  const failures = listReleases(view, stack)
+    .flatMap(({ points }) => points.filter(({ volumeId, goal }) => volumeId === id && goal !== undefined))
+    .flatMap(({ bestEffort }) => (bestEffort && nowMs - bestEffort.dueAtMs < BUSY.forMs ? bestEffort : []))
+    .slice(0, BUSY.attempts)
+    .filter(({ wasTooBusy }) => wasTooBusy)
+  return driver?.name === 'local' && failures.length === BUSY.attempts
+}
