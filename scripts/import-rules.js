@@ -148,7 +148,13 @@ const SIBLINGS = {
   },
   'manager/stacks': { images: [], releases: ['images'], git: ['releases'], runs: ['releases'] },
   overlay: { model: [], rules: ['model'], plan: ['model', 'rules'], linux: ['model'] },
-  data: { backup: [], databases: ['backup'], replication: [], points: ['backup', 'replication'], history: ['backup'] },
+  data: {
+    backup: [],
+    databases: ['backup'],
+    replication: [],
+    points: ['backup', 'replication'],
+    history: ['backup', 'points'],
+  },
   stacks: { 'file-trees': [], images: ['file-trees'], git: ['file-trees'] },
   monitoring: { history: [], alerts: [] },
 }

@@ -2642,6 +2642,46 @@ paths:
                 $ref: "#/components/schemas/VolumeHistory"
         default:
           $ref: "#/components/responses/Error"
+  /volume-history/points:
+    post:
+      operationId: postVolumeHistoryPoints
+      tags:
+        - volume-history
+      description: Makes a restore point that does not expire.
+      x-role: deployer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/ManualPointRequest"
+      responses:
+        "201":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ManualPoint"
+        default:
+          $ref: "#/components/responses/Error"
+  /volume-history/points/{id}:
+    delete:
+      operationId: deleteVolumeHistoryPointsById
+      tags:
+        - volume-history
+      description: Deletes such a point.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
   /volume-history/restore:
     post:
       operationId: postVolumeHistoryRestore
@@ -4146,6 +4186,30 @@ components:
         - Nodes
         - Message
         - Error
+    ManualPoint:
+      type: object
+      properties:
+        ID:
+          type: string
+        Volumes:
+          type: array
+          items:
+            type: string
+      required:
+        - ID
+        - Volumes
+    ManualPointRequest:
+      type: object
+      properties:
+        Volumes:
+          description: NAME, NAME@NODE or the id of each volume. The other volumes of their tasks are included.
+          type: array
+          items:
+            type: string
+        Stack:
+          type: string
+      additionalProperties: false
+      description: Has exactly one of its fields.
     MemberState:
       type: string
       enum:
@@ -6662,6 +6726,7 @@ components:
           enum:
             - periodic
             - release
+            - manual
             - removed
             - replaced
             - backup

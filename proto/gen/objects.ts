@@ -338,6 +338,8 @@ export const PointKind = {
   REMOVED: 2,
   /** REPLACED - Data that an operation has replaced, and kept as a volume with another name. */
   REPLACED: 3,
+  /** MANUAL - A user has asked for it. */
+  MANUAL: 4,
 } as const;
 
 export type PointKind = typeof PointKind[keyof typeof PointKind];
@@ -347,6 +349,7 @@ export namespace PointKind {
   export type RELEASE = typeof PointKind.RELEASE;
   export type REMOVED = typeof PointKind.REMOVED;
   export type REPLACED = typeof PointKind.REPLACED;
+  export type MANUAL = typeof PointKind.MANUAL;
 }
 
 export const PointGoal = {

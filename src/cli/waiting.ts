@@ -16,6 +16,7 @@ const ACTIVITIES: readonly (readonly [path: RegExp, text: string])[] = [
   [/^\/stacks\/[^/]+\/(plan|releases)$/, 'Checking the release, and looking up its images'],
   [/^\/backups\/enable$/, 'Checking the backup target'],
   [/^\/volume-history\/restore$/, 'Restoring'],
+  [/^\/volume-history\/points$/, 'Making the restore point'],
   [/^\/swarm\/init$/, 'Starting the manager'],
   [/^\/swarm\/join$/, 'Joining the swarm'],
   [/^\/swarm\/packages$/, 'Sending the package'],

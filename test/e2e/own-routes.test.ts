@@ -185,6 +185,7 @@ testRoutes('backups and volumes', async () => {
   await run(
     `essaim volume history shop_data
     essaim volume restore --as copy2 shop_data
+    essaim volume point rm $(essaim volume point create shop_data)
     essaim volume rm --purge copy2`,
     PRODUCT,
   )

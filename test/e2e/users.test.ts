@@ -182,6 +182,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   HEAD /containers/{id}/archive | GET /containers/{id}/archive | PUT /containers/{id}/archive
   GET /backups | POST /backups/save | POST /backups/restore | GET /volume-history | POST /volume-history/restore
   GET /http/trace | GET /http/errors/{stack}
+  POST /volume-history/points | DELETE /volume-history/points/{id}
   POST /auth | GET /distribution/{name...}/json
   GET /images/json | GET /images/{name...}/json | POST /images/load | DELETE /images/{name...}`
 const routesIn = (table: string): readonly string[] => table.trim().split(/\s*[|\n]\s*/)

@@ -102,6 +102,21 @@ test('the volumes of a database are restored together or not at all', async () =
   assert.equal(await queryShop(m1, READ_ORDERS), '3')
 })
 
+test('a manual point has all volumes of the task, and only a deployer of its stack deletes it', async () => {
+  await queryShop(m1, 'delete from orders; insert into orders select generate_series(1, 4) returning id')
+  const id = (await run('essaim volume point create shop_db')).trim()
+  await queryShop(m1, 'delete from orders returning id')
+  await assert.rejects(users.run('other', 'essaim volume point create --stack shop'), /has no volume/)
+  await assert.rejects(users.run('other', `essaim volume point rm ${id}`), /no manual restore point/)
+  await run(`essaim volume restore --point ${id} shop_db shop_wal; essaim volume point rm ${id}`)
+  assert.equal(await queryShop(m1, READ_ORDERS), '4')
+  assert.doesNotMatch(await run('essaim volume history shop_wal'), /manual/)
+  assert.match(
+    await run('essaim volume point create --stack shop 2>&1'),
+    /shop_cache shop_db shop_queue shop_uploads shop_wal/,
+  )
+})
+
 test('a backup of another major version stops no server, and a command on it shows why it fails', async () => {
   const setVersion = (version: number) => inTask(m1, 'shop_db', `echo ${version} | tee $PGDATA/PG_VERSION`)
   await users.run('local', 'essaim backup enable --to "$PWD/backups" --tests off')

@@ -2,6 +2,8 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import type {
   HistoryRestoreRequest,
+  ManualPoint,
+  ManualPointRequest,
   RestoredEntry,
   VolumeHistory,
   VolumeHistoryEntry,
@@ -23,6 +25,8 @@ export interface VolumeHistoryDeps {
     reference: string,
     options: { readonly local: boolean; readonly signal: AbortSignal },
   ): Promise<readonly VolumeHistoryEntry[]>
+  createPoint(request: ManualPointRequest, call: Call): Promise<ManualPoint>
+  deletePoint(id: string, call: Call): Promise<void>
   nowMs(): number
 }
 
@@ -34,6 +38,8 @@ export function volumeHistoryRoutes(deps: VolumeHistoryDeps): readonly ApiRoute[
     ownRoute('POST /volume-history/restore', (ctx) =>
       deps.restore({ ...ctx.body, atMs: parseTime(ctx.body.At, deps.nowMs()) }, toCall(ctx)),
     ),
+    ownRoute('POST /volume-history/points', (ctx) => deps.createPoint(ctx.body, toCall(ctx))),
+    ownRoute('DELETE /volume-history/points/{id}', (ctx) => deps.deletePoint(ctx.params.id, toCall(ctx))),
     ownRoute('DELETE /volume-history/{volume}', ({ params, query, signal }) =>
       deps.purge(params.volume, { local: query.local, signal }),
     ),

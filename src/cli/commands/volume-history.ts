@@ -1,7 +1,7 @@
-/** The commands `essaim volume history` and `essaim volume restore`, and the flag `--purge`, which docker does not have. */
+/** The commands `essaim volume history`, `restore` and `point`, and the flag `--purge`, which docker does not have. */
 import { describeEntry, type VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
-import { failedPrecondition, hasClass } from '../../shared/base/errors.ts'
-import type { Cli, CommandSpec, OptionSpec } from '../command.ts'
+import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
+import type { Cli, CommandSpec, GroupSpec, OptionSpec } from '../command.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
@@ -50,6 +50,39 @@ export const restore: CommandSpec = {
   ],
   run: (cli, volumes, options) =>
     restoreVolumes(cli, { Volumes: volumes, Points: options['point'] as string[] | undefined }, options),
+}
+
+const createPoint: CommandSpec = {
+  name: 'create',
+  arguments: '[volume...]',
+  help: 'Make a restore point that stays until you delete it',
+  options: [{ flags: '--stack <name>', help: 'Take all volumes of this stack' }],
+  async run(cli, volumes, options) {
+    const body = { Volumes: volumes, Stack: options['stack'] as string | undefined }
+    const { ID, Volumes } = await cli.client().call('POST /volume-history/points', { body, signal: cli.signal })
+    cli.stdout.write(`${ID}\n`)
+    cli.stderr.write(`To return to it: essaim volume restore --point ${ID} ${Volumes.join(' ')}\n`)
+    return 0
+  },
+}
+
+const removePoint: CommandSpec = {
+  name: 'rm',
+  aliases: ['remove'],
+  arguments: '<point>',
+  help: 'Delete a restore point that "create" has made',
+  async run(cli, [id = '']) {
+    if (id === '') throw invalidArgument('bad-point', 'the id of the point must not be empty')
+    await cli.client().call('DELETE /volume-history/points/{id}', { params: { id } })
+    cli.stdout.write(`${id}\n`)
+    return 0
+  },
+}
+
+export const point: GroupSpec = {
+  name: 'point',
+  help: 'Make and delete restore points by hand (Essaim only)',
+  commands: [createPoint, removePoint],
 }
 
 export const PURGE: OptionSpec = {

@@ -16,7 +16,16 @@ import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, renderSwarmVol
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 import { failover, update } from './volume-replication.ts'
-import { history, listRemoved, purgeJustRemoved, PURGE, purgeAfter, purgeVolume, restore } from './volume-history.ts'
+import {
+  history,
+  listRemoved,
+  point,
+  purgeJustRemoved,
+  PURGE,
+  purgeAfter,
+  purgeVolume,
+  restore,
+} from './volume-history.ts'
 
 interface VolumeObject {
   readonly Name: string
@@ -264,7 +273,7 @@ const move: CommandSpec = {
 const volume: GroupSpec = {
   name: 'volume',
   help: 'Manage volumes',
-  commands: [create, failover, history, inspect, ls, move, prune, restore, rm, update],
+  commands: [create, failover, history, inspect, ls, move, point, prune, restore, rm, update],
 }
 
 export default [volume]

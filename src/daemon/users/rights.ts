@@ -180,7 +180,7 @@ export function describeRequest(key: string, { received, params, query }: ApiReq
     if (key === 'POST /stacks/{name}/containment') return [read(received, 'Contained') === true ? 'on' : 'off']
     if (key === 'POST /stacks/{name}/git')
       return Object.entries(GIT_FIELDS).flatMap(([field, noun]) => named(noun, received, field))
-    if (key.startsWith('POST /backups/') || key === 'POST /volume-history/restore')
+    if (key.startsWith('POST /backups/') || key.startsWith('POST /volume-history/'))
       return [
         ...named('volume', { names: query.all('volume') }, 'names'),
         ...Object.entries(RESTORE_FIELDS).flatMap(([field, noun]) => named(noun, received, field)),

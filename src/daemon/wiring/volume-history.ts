@@ -17,13 +17,15 @@ interface Needs {
 }
 
 const load = () => import('../../data/history/index.ts')
+const loadManual = () => import('../../data/history/manual-points.ts')
 
-export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, points }: Needs): NodePart {
+function servePoints(peers: Peers, points: RestorePoints): void {
   peers.onCall('points.list', async ({ names }) => {
     const listed = points.store
       .listRestorable()
       .filter(
-        ({ kind, volume }) => kind === PointKind.REMOVED || names.includes(volume.name) || names.includes(volume.id),
+        ({ id, kind, volume }) =>
+          kind === PointKind.REMOVED || [volume.name, volume.id, id].some((each) => names.includes(each)),
       )
       .slice(-MAX_POINTS)
     const encoded: string[] = []
@@ -35,6 +37,12 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
     await points.purge(volumeIds)
     return {}
   })
+  peers.onCall('points.create', (point, { signal }) => points.manual.create(point, signal).then(() => ({})))
+  peers.onCall('points.delete-manual', (point) => points.manual.delete(point).then(() => ({})))
+}
+
+export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, points }: Needs): NodePart {
+  servePoints(peers, points)
   const components = { clock, control, peers }
   const listOwnItems = (): readonly HistoryItem[] =>
     points.store.list().flatMap((point) => decodePoint(encodePoint(point), point.volume) ?? [])
@@ -49,6 +57,8 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
         return { Entries: entries.filter(({ Kind }) => Kind === 'removed'), SilentNodes: [] }
       },
       restore: async (request, call) => (await load()).restoreFromHistory(components, request, call),
+      createPoint: async (request, call) => (await loadManual()).createPoint(components, request, call),
+      deletePoint: async (id, call) => (await loadManual()).deletePoint(components, id, call),
       async purge(reference, { local, signal }) {
         const { purgeHistory, listPurged } = await load()
         if (swarm.status().manager && !local) return await purgeHistory(components, reference, signal)

@@ -176,7 +176,7 @@ function refuseReplicas(reference: string, items: readonly HistoryItem[]): void 
 
 const seeHistory = (reference: string): string => `"essaim volume history ${reference}" lists what can be restored`
 
-function ambiguous(reference: string, volumes: readonly Volume[]): Error {
+export function ambiguous(reference: string, volumes: readonly Volume[]): Error {
   const choices = volumes.map(({ name, hostname, id }) => `${name}@${hostname} (${id})`).sort()
   return invalidArgument('volume-ambiguous', `volume ${reference} is ambiguous; use one of: ${choices.join(', ')}`)
 }

@@ -19,6 +19,7 @@ export interface HistoryItem {
 const KINDS = new Map<PointKind, VolumeHistoryEntry['Kind']>([
   [PointKind.PERIODIC, 'periodic'],
   [PointKind.RELEASE, 'release'],
+  [PointKind.MANUAL, 'manual'],
   [PointKind.REMOVED, 'removed'],
   [PointKind.REPLACED, 'replaced'],
 ])

@@ -158,7 +158,7 @@ export async function purgeHistory(
   // A volume that has come back once has another id than its earlier points.
   const known = [...volumes, ...items.flatMap(({ entry, volume }) => (entry.Kind === 'removed' ? volume : []))]
   const orphans = items
-    .filter(({ entry }) => entry.Kind === 'periodic' || entry.Kind === 'release')
+    .filter(({ entry }) => ['periodic', 'release', 'manual'].includes(entry.Kind))
     .filter(({ volume }) => known.every(({ id }) => id !== volume.id))
   const purged = [...listPurged(items, reference), ...orphans]
   for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
@@ -190,7 +190,7 @@ export function listPurged(items: readonly HistoryItem[], reference: string): re
 }
 
 /** Returns at least all that concerns these references, and all removed volumes. */
-async function readCatalog(
+export async function readCatalog(
   { control, peers }: HistoryComponents,
   references: readonly string[],
   { deployer, signal, onlyBackups = false }: HistoryCall & { readonly onlyBackups?: boolean },

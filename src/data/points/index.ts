@@ -10,6 +10,7 @@ import { readDate } from '../../shared/base/dates.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
 import type { PointComponents } from './contract.ts'
+import { ManualPoints } from './manual.ts'
 import { PointOrders } from './orders.ts'
 import { takePeriodicPoints } from './periodic.ts'
 import { fillFromPoint } from './restore.ts'
@@ -26,6 +27,7 @@ const EXPIRY_GRACE_MS = 3_600_000
 export class RestorePoints {
   readonly store: PointStore
   readonly space: PointSpace
+  readonly manual: ManualPoints
   readonly extension: VolumeExtension
   readonly #components: PointComponents
   readonly #orders: PointOrders
@@ -42,6 +44,7 @@ export class RestorePoints {
     this.#components = components
     this.store = new PointStore(components)
     this.space = new PointSpace(components, this.store)
+    this.manual = new ManualPoints(components, this.store, this.space)
     this.#orders = new PointOrders(components, this.store, this.space)
     this.#describing = new ReconcileLoop(components, {
       failed: 'cannot store the origin of a volume; retrying',
@@ -95,7 +98,9 @@ export class RestorePoints {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([this.#orders, this.#describing, this.#periodic, this.#deleting].map((part) => part.stop()))
+    await Promise.all(
+      [this.manual, this.#orders, this.#describing, this.#periodic, this.#deleting].map((part) => part.stop()),
+    )
   }
 
   /** Deletes the points and the removed data of these volumes. Replaced data stays. @throws conflict `point-in-use` */

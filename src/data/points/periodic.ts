@@ -45,7 +45,7 @@ export async function takePeriodicPoints(
 }
 
 /** A database may have its tables and its log in two volumes. So those that one slot claims are captured together. */
-function groupBySlot(volumes: readonly Volume[]): readonly (readonly Volume[])[] {
+export function groupBySlot(volumes: readonly Volume[]): readonly (readonly Volume[])[] {
   const listSlots = ({ claims }: Volume): readonly string[] =>
     claims.flatMap(({ serviceName, slots }) => slots.map((slot) => `${serviceName}.${slot}`))
   let groups: (readonly Volume[])[] = []

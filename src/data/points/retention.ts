@@ -72,6 +72,7 @@ export function listExpired<Point extends Retained>(
     if (kind === PointKind.REPLACED) return false
     if (kind === PointKind.REMOVED) return isOld
     if (!isLive(point) && (isOld || volume.origin?.disposable === true)) return true
+    if (kind === PointKind.MANUAL) return false
     if (kind === PointKind.PERIODIC) return later[0] !== undefined && !coversStep(timeMs, later[0].timeMs, nowMs)
     const releases = laterReleases.get(point) ?? 0
     return releases >= RELEASES_KEPT[isSnapshot ? 'snapshots' : 'copies'] || (releases > 0 && isOld)
@@ -110,6 +111,6 @@ export function rankForDeletion<Point extends Retained>(
   return {
     spare: [...ofKind(PointKind.PERIODIC), ...releases.filter((point) => !newest.has(point))],
     // A removed volume may be the only copy of its data.
-    last: [...releases.filter((point) => newest.has(point)), ...ofKind(PointKind.REMOVED)],
+    last: [...ofKind(PointKind.MANUAL), ...releases.filter((point) => newest.has(point)), ...ofKind(PointKind.REMOVED)],
   }
 }

@@ -97,6 +97,7 @@ function toPoint(data: KeptData, nodeId: string): StoredPoint {
     isSnapshot: data.driver === REPLICATED,
     isBestEffort: point?.isBestEffort === true,
   }
+  if (point?.isManual === true) return { ...common, id: point.id, kind: PointKind.MANUAL }
   if (point !== undefined) {
     const kind = point.beforeRelease === undefined ? PointKind.PERIODIC : PointKind.RELEASE
     return { ...common, id: point.id, kind, beforeRelease: point.beforeRelease ?? 0 }

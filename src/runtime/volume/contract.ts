@@ -245,10 +245,12 @@ export interface PointFacts {
   readonly timeMs: number
   /** -1 if it is not known. */
   readonly sizeBytes: number
-  /** The number of the release that has ordered it. Absent for a periodic point. */
+  /** The number of the release that has ordered it. Absent for a periodic or a manual point. */
   readonly beforeRelease?: number
   /** That release had only new code for this volume, and no declared migration. */
   readonly isBestEffort?: boolean | undefined
+  /** A user has asked for it. */
+  readonly isManual?: boolean
   /** Only for a periodic point. The volume has another mark after each change. */
   readonly changeMark?: string
 }

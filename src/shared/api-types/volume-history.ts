@@ -8,6 +8,7 @@ export function describeEntry({ Kind, BeforeRelease, LackingBytes }: VolumeHisto
   const texts = {
     periodic: 'restore point',
     release: `restore point before release ${BeforeRelease}`,
+    manual: 'manual restore point',
     removed: 'removed volume',
     replaced: 'replaced data',
     backup: 'backup',

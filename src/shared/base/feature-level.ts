@@ -84,6 +84,9 @@ export const EARLIER_DATA_LEVEL = 9
 /** Needed for best-effort restore points. An earlier build would let them expire the points of migrations. */
 export const CODE_POINTS_LEVEL = 9
 
+/** Needed for manual restore points, which an earlier build would thin out as periodic ones. */
+export const MANUAL_POINTS_LEVEL = 9
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

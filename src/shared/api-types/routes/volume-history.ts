@@ -8,7 +8,7 @@ export const VolumeHistoryEntry = z.object({
   /** Unique for one volume. */
   ID: TEXT,
   /** All kinds except `backup` are restore points, which are lost with their node. */
-  Kind: z.enum(['periodic', 'release', 'removed', 'replaced', 'backup']),
+  Kind: z.enum(['periodic', 'release', 'manual', 'removed', 'replaced', 'backup']),
   Time: TIME,
   /** The volume's name, id and stack at that time. */
   Name: TEXT,
@@ -53,6 +53,17 @@ export type HistoryRestoreRequest = Infer<typeof HistoryRestoreRequest>
 export const RestoredEntry = z.object({ ...RestoredVolume.shape, Source: VolumeHistoryEntry })
 export type RestoredEntry = Infer<typeof RestoredEntry>
 
+/** Has exactly one of its fields. */
+export const ManualPointRequest = z.strictObject({
+  /** NAME, NAME@NODE or the id of each volume. The other volumes of their tasks are included. */
+  Volumes: z.optional(TEXTS),
+  Stack: z.optional(TEXT),
+})
+export type ManualPointRequest = Infer<typeof ManualPointRequest>
+
+export const ManualPoint = z.object({ ID: TEXT, Volumes: TEXTS })
+export type ManualPoint = Infer<typeof ManualPoint>
+
 export const VOLUME_HISTORY_ROUTES = {
   /** Lists the restore points and backups of a volume, which may have been removed. */
   'GET /volume-history': {
@@ -70,6 +81,16 @@ export const VOLUME_HISTORY_ROUTES = {
     body: HistoryRestoreRequest,
     reply: z.array(RestoredEntry),
   },
+  /** Makes a restore point that does not expire. */
+  'POST /volume-history/points': {
+    role: 'deployer',
+    long: true,
+    body: ManualPointRequest,
+    status: 201,
+    reply: ManualPoint,
+  },
+  /** Deletes such a point. */
+  'DELETE /volume-history/points/{id}': { role: 'deployer', long: true, status: 204 },
   /** Deletes the data and the restore points of a removed volume, and returns them. Backups stay. A worker deletes only its own. */
   'DELETE /volume-history/{volume}': {
     role: 'admin',

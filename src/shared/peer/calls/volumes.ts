@@ -18,6 +18,8 @@ export const MAX_POINTS = 5_000
 
 const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
 
+const MANUAL_POINT = z.object({ id: z.string(), volumeIds: TEXTS })
+
 export const VOLUME_CALLS = {
   /** The reply has those of the folders in which the node has files, and those of the volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
@@ -27,6 +29,8 @@ export const VOLUME_CALLS = {
     request: z.object({ names: TEXTS }),
     reply: listOf(z.string(), MAX_POINTS),
   },
+  'points.create': { callers: MANAGERS, request: MANUAL_POINT, reply: NOTHING },
+  'points.delete-manual': { callers: MANAGERS, request: MANUAL_POINT, reply: NOTHING },
   /** Deletes the restore points and the removed data of these volumes. */
   'points.delete': { callers: MANAGERS, request: z.object({ volumeIds: TEXTS }), reply: NOTHING },
   /** The reply has those of the volumes and host folders in which the node is sure to have no files. */

@@ -1,0 +1,85 @@
+/** Makes and deletes the restore points that users ask for. */
+import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
+import { deadlineExceeded, failedPrecondition, hasCode, unavailable } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { PointCapture } from './capture.ts'
+import type { PointComponents } from './contract.ts'
+import type { PointSpace } from './space.ts'
+import type { PointStore, StoredPoint } from './store.ts'
+
+/** These points never expire, and each may be a full copy. A further one is refused. */
+const MAX_PER_VOLUME = 5
+/** As for the point before a migration. */
+const MAX_PAUSE_MS = 10_000
+
+interface ManualPoint {
+  readonly id: string
+  readonly volumeIds: readonly string[]
+}
+
+export class ManualPoints {
+  readonly #components: PointComponents
+  readonly #store: PointStore
+  readonly #space: PointSpace
+  /** The checks of space and number hold only for one request at a time. A deletion waits for its point. */
+  readonly #requests = new SerialQueue()
+  readonly #stopping = new AbortController()
+
+  constructor(components: PointComponents, store: PointStore, space: PointSpace) {
+    this.#components = components
+    this.#store = store
+    this.#space = space
+  }
+
+  /**
+   * Captures the volumes at one moment.
+   *
+   * @throws failed-precondition `too-many-points`, `volume-changed`; resource-exhausted `no-space`; deadline-exceeded
+   *   `pause-too-long`
+   */
+  create({ id, volumeIds }: ManualPoint, cancelled: AbortSignal): Promise<void> {
+    const signal = AbortSignal.any([cancelled, this.#stopping.signal])
+    return this.#requests.run(async () => {
+      signal.throwIfAborted()
+      const volumes = volumeIds.map((volumeId) => this.#requireVolume(volumeId))
+      await using capture = new PointCapture(this.#components, this.#space)
+      for (const volume of volumes) await capture.prepare(volume, Infinity, signal)
+      try {
+        await capture.take(volumes, { id, isManual: true }, { maxPauseMs: MAX_PAUSE_MS, signal })
+      } catch (error) {
+        if (!hasCode(error, 'pause-too-long')) throw error
+        const problem = `the restore point would pause the tasks for more than ${MAX_PAUSE_MS / 1_000} s`
+        throw deadlineExceeded('pause-too-long', `${problem}; with the driver "replicated", it needs no copy`)
+      }
+    })
+  }
+
+  /** @throws conflict `point-in-use` */
+  delete({ id, volumeIds }: ManualPoint): Promise<void> {
+    return this.#requests.run(async () => {
+      for (const point of this.#list(volumeIds)) if (point.id === id) await this.#store.delete(point)
+    })
+  }
+
+  /** Resolves when no container is frozen any more. */
+  stop(): Promise<void> {
+    this.#stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
+    return this.#requests.run(() => Promise.resolve())
+  }
+
+  #list(volumeIds: readonly string[]): readonly StoredPoint[] {
+    return this.#store.list().filter(({ kind, volume }) => kind === PointKind.MANUAL && volumeIds.includes(volume.id))
+  }
+
+  #requireVolume(id: string): Volume {
+    const volume = this.#components.assigned().find((each) => each.id === id)
+    if (volume === undefined) throw failedPrecondition('volume-changed', `volume ${id} was moved or removed`)
+    const oldest = this.#list([id]).at(-MAX_PER_VOLUME)
+    if (oldest === undefined) return volume
+    const advice = `"essaim volume point rm ${oldest.id}" deletes the oldest`
+    throw failedPrecondition(
+      'too-many-points',
+      `volume ${volume.name} has ${MAX_PER_VOLUME} manual restore points; ${advice}`,
+    )
+  }
+}
