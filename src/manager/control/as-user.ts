@@ -145,8 +145,11 @@ function judgedView(view: WriteView, deployer: Deployer): WriteView {
   return {
     ...visible,
     // Versions are read only by the id of a service that the user has found, which it may only be allowed to see.
-    get: (kind, id) =>
-      (kind === 'serviceVersions' && !isOthers(view.get('service', id)) ? view : visible).get(kind, id),
+    // The estimates of all services decide whether a node has room for a second task. No reply contains them.
+    get(kind, id) {
+      const isOwnVersions = kind === 'serviceVersions' && !isOthers(view.get('service', id))
+      return (isOwnVersions || kind === 'estimate' ? view : visible).get(kind, id)
+    },
     list: (kind) => view.list(kind),
     tasks: (query) => view.tasks(query),
     servicesUsing: (kind, id) => view.servicesUsing(kind, id),

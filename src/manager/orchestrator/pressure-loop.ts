@@ -18,7 +18,7 @@ import { isUnderPressure, planRelief, type TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
-import { isStartFirst } from '../task-rules/update-status.ts'
+import { startsFirstInMove } from '../task-rules/start-first.ts'
 
 export interface PressureComponents extends LoopComponents {
   readonly usage: SampleFeed
@@ -163,7 +163,7 @@ export class PressureLoop extends RoundLoop {
 
   #start(view: WriteView, { task, service, target }: TaskMove): void {
     const { clock, random } = this.#components
-    const overlaps = isStartFirst(service)
+    const overlaps = startsFirstInMove(view, service)
     const replacement = newTask({
       // As in a release, the old task serves until the new one listens.
       service: overlaps ? { ...service, awaitsPorts: true } : service,

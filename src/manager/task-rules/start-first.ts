@@ -1,13 +1,15 @@
 /** Chooses the order of an update if the user has named none. */
-import { PublishMode, type Service } from '../../../proto/gen/objects.ts'
+import { PublishMode, type ReleaseService, type Service } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { isOnHostNetwork } from '../http-services.ts'
+import { NO_SAMPLES } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase, writableMounts } from '../volumes/index.ts'
-import { isRollingBack } from './update-status.ts'
+import { isRollingBack, isStartFirst } from './update-status.ts'
 import { listDependentRoutes } from './route-needs.ts'
+import { OverlapBudget } from './overlap-budget.ts'
 
 /** Returns true if the service takes requests, and a second task in its slot can do no harm. */
 export function mayStartFirst(view: ReadView, service: Service): boolean {
@@ -21,11 +23,24 @@ export function mayStartFirst(view: ReadView, service: Service): boolean {
 
 /** Gives an update outside of a release the order that a release would choose. Only for a service that a release has deployed. */
 export function withChosenOrder(view: ReadView, service: Service): Service {
-  if (service.awaitsPorts !== true) return service
+  const entry = findReleaseEntry(view, service)
+  if (entry === undefined || entry.hasOrder || (entry.hasRollbackOrder && isRollingBack(service))) return service
+  if (!mayStartFirst(view, service)) return service
+  const shortage = new OverlapBudget(view, NO_SAMPLES).claim(service)
+  return shortage === undefined ? { ...service, startFirstVersion: service.specVersion } : service
+}
+
+/** Returns true if a task that moves to a node with room starts there before the old task stops. */
+export function startsFirstInMove(view: ReadView, service: Service): boolean {
+  // Only a release records whether stop-first was the user's choice or the default.
+  const hasOrder = findReleaseEntry(view, service)?.hasOrder ?? service.spec?.update !== undefined
+  return hasOrder ? isStartFirst(service) : mayStartFirst(view, service)
+}
+
+/** Returns the service in its stack's newest release; undefined if no release has deployed it. */
+function findReleaseEntry(view: ReadView, service: Service): ReleaseService | undefined {
+  if (service.awaitsPorts !== true) return undefined
   const releases = view.byName('release', stackOf(service.spec?.annotations?.labels))
   const [newest] = releases.toSorted((a, b) => b.number - a.number)
-  const entry = view.get('releaseContent', newest?.id ?? '')?.services.find(({ name }) => name === nameOf(service))
-  if (entry === undefined || entry.hasOrder || (entry.hasRollbackOrder && isRollingBack(service))) return service
-  const startsFirst = entry.lacksMemory !== true && mayStartFirst(view, service)
-  return startsFirst ? { ...service, startFirstVersion: service.specVersion } : service
+  return view.get('releaseContent', newest?.id ?? '')?.services.find(({ name }) => name === nameOf(service))
 }

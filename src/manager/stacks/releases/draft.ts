@@ -5,7 +5,7 @@ import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/r
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
 import type { SamplesByNode } from '../../placement/index.ts'
-import { OverlapBudget } from './plan-memory.ts'
+import { OverlapBudget } from '../../task-rules/overlap-budget.ts'
 import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
 

@@ -1,11 +1,11 @@
-/** Finds the services of a release whose new task cannot run beside the old one, because no node has the memory. */
-import type { Service, Task } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
-import { formatSize } from '../../../shared/base/units.ts'
-import { computeBalance, ESTIMATE_MARGIN, refusalOn, type SamplesByNode } from '../../placement/index.ts'
-import { usesEstimates } from '../../service-state.ts'
-import type { ReadView } from '../../store/index.ts'
-import { isWanted, mayRun } from '../../task-rules/task-life.ts'
+/** Finds the services whose new task cannot run beside the old one, because no node has the memory. */
+import type { Service, Task } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../shared/access/index.ts'
+import { formatSize } from '../../shared/base/units.ts'
+import { computeBalance, ESTIMATE_MARGIN, findFootprint, refusalOn, type SamplesByNode } from '../placement/index.ts'
+import { usesEstimates } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import { isWanted, mayRun } from './task-life.ts'
 
 /** This share of a node's memory stays free during the overlap, because the node evicts a task before it is full. */
 const SPARE_SHARE = 0.05
@@ -23,7 +23,7 @@ export class OverlapBudget {
   }
 
   /**
-   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now.
+   * Takes the memory for the second tasks of a start-first update, by what the running tasks use now, or else by their estimate.
    * Returns a sentence for the plan, and takes nothing, if there is not enough.
    */
   claim(service: Service): string | undefined {
@@ -48,10 +48,11 @@ export class OverlapBudget {
 
   /** Returns the bytes for the second tasks that these tasks of one node can have at the same time; 0 if unknown. */
   #measure(tasks: readonly Task[], parallelism: number): number {
-    const sizes = tasks.map(
-      ({ id, nodeId }) => this.#samples.get(nodeId)?.tasks.find(({ taskId }) => taskId === id)?.memoryBytes ?? 0,
-    )
-    return Math.max(...sizes) * ESTIMATE_MARGIN * Math.min(tasks.length, parallelism || Infinity)
+    const sizes = tasks.map((task) => {
+      const measured = this.#samples.get(task.nodeId)?.tasks.find(({ taskId }) => taskId === task.id)
+      return measured ? measured.memoryBytes * ESTIMATE_MARGIN : findFootprint(this.#view, task).currentMemory
+    })
+    return Math.max(...sizes) * Math.min(tasks.length, parallelism || Infinity)
   }
 
   /** Yields the nodes that could take a replacement for one of `own`, without making the service less spread. */
