@@ -29,7 +29,7 @@ async function visitUntilInputEnds(url: string): Promise<Visits> {
     try {
       const response = await fetch(url, { method })
       await response.text()
-      if (!response.ok) throw new Error(`status ${response.status}`)
+      if (!response.ok) throw new Error(`status ${response.status} ${response.statusText}`)
       if (method === 'POST') visits.posts += 1
     } catch (error) {
       visits.failures.push(`${new Date().toISOString()} ${method} ${String(error)}`)
