@@ -535,7 +535,7 @@ class ContainerController {
       follow &&
       container?.State.StartedAt.startsWith(NEVER_STARTED) &&
       container.State.Error === '' &&
-      this.#task().desiredState <= TaskState.RUNNING
+      this.#task().desiredState <= TaskState.COMPLETE
     ) {
       await whenSettled(untilAborted(this.#startSettled.promise, signal))
     }
