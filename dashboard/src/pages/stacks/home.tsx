@@ -53,7 +53,10 @@ export function Home({ stack, services, problems }: HomeProps) {
 }
 
 function RunningRelease({ stack }: StackProps) {
-  const release = useReleases(stack).data?.find(({ State }) => State === 'complete')
+  const complete = useReleases(stack).data?.filter(({ State }) => State === 'complete') ?? []
+  const [release] = complete
+  // The change of a single service has no commit.
+  const deployed = complete.find(({ Origin }) => Origin !== 'services')
   if (release === undefined) return null
   const links = release.URLs?.map((url) => (
     <a key={url} href={url} target="_blank" rel="noreferrer">
@@ -71,7 +74,7 @@ function RunningRelease({ stack }: StackProps) {
         </span>
       </span>
     ),
-    Commit: release.Commit && <Commit release={release} />,
+    Commit: deployed?.Commit && <Commit release={deployed} />,
   }
   return <ui.Facts facts={facts} />
 }
@@ -145,8 +148,8 @@ const SCHEDULE_COLUMNS: readonly ui.Column<Service>[] = [
   {
     title: '',
     number: true,
-    cell: ({ ID, ScheduleStatus }) =>
-      ScheduleStatus?.Running ? (
+    cell: ({ ID, JobStatus, ServiceStatus }) =>
+      JobStatus && ServiceStatus?.RunningTasks ? (
         <ui.State tone="busy">Running</ui.State>
       ) : (
         <ui.ActionButton action="run" target={ID} role="deployer" class="small">
