@@ -126,11 +126,16 @@ export class ClusterProgrammer {
     await this.programNow()
   }
 
+  /** Resolves when the search for flows to removed backends has ended. */
+  settled(): Promise<void> {
+    return this.#staleFlows.settled()
+  }
+
   async close(): Promise<void> {
     this.#closed = true
     this.#timer?.clear()
     this.#timer = undefined
-    await this.#staleFlows.settled()
+    await this.settled()
   }
 
   /** Programs the current state into the kernel. Must run in the plane's queue. */

@@ -131,6 +131,7 @@ export class Plane implements NetworkPlane {
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
     await parts.cluster.programNow(() => parts.repair.restoreAll())
+    await parts.cluster.settled()
     await parts.audit.watchFirewall()
   }
 
