@@ -286,12 +286,21 @@ function countingHierarchy(): string {
   return first
 }
 
+/**
+ * Returns the directory of the cgroup for a host's own processes. In version 2, a cgroup that has processes cannot pass
+ * controllers on to the containers below it.
+ */
+function processesDirectory(cgroup: string): string {
+  const hierarchy = countingHierarchy()
+  return join(hierarchy, cgroup, hierarchy === CGROUP_ROOT ? 'processes' : '')
+}
+
 function createCgroup(cgroup: string): void {
-  mkdirSync(`${countingHierarchy()}${cgroup}`, { recursive: true })
+  mkdirSync(processesDirectory(cgroup), { recursive: true })
 }
 
 function joinCgroup(cgroup: string): string {
-  return `echo 0 > ${countingHierarchy()}${cgroup}/cgroup.procs`
+  return `echo 0 > ${processesDirectory(cgroup)}/cgroup.procs`
 }
 
 function foldersBelow(folder: string): readonly string[] {
