@@ -34,12 +34,19 @@ const KERNEL = 'linux-image-cloud-amd64'
 /** Modules that are needed to mount the root file system. */
 const FIRST_MODULES = ['virtio_pci', 'virtiofs', 'overlay']
 const MEMORY_MIB = 3072
+/**
+ * The guest's clock counts instructions, so that the daemons' timeouts hold however slow the emulation is. That mode
+ * uses one thread. The features of newer CPUs are expensive to emulate.
+ */
+const EMULATED_CPU = ['-accel', 'tcg,tb-size=1024', '-icount', 'shift=0', '-cpu', 'Nehalem']
 /** The paths of virtiofsd in Debian 12 and 13. */
 const FILE_SERVERS = ['/usr/lib/qemu/virtiofsd', '/usr/libexec/virtiofsd']
 const PACKAGES: Readonly<Record<string, string>> = {
   'qemu-system-x86_64': 'qemu-system-x86',
   depmod: 'kmod',
   cpio: 'cpio',
+  tcpdump: 'tcpdump',
+  wg: 'wireguard-tools',
   apparmor_parser: 'apparmor',
   busybox: 'busybox-static',
 }
@@ -127,20 +134,18 @@ async function boot(version: string, folder: string): Promise<number> {
     if (files.exitCode !== null) throw new Error(`virtiofsd ended: ${said}`)
     await new Promise((done) => setTimeout(done, 20))
   }
-  const processor = hasKvm()
-    ? ['-accel', 'kvm', '-cpu', 'host']
-    : ['-accel', 'tcg,thread=multi,tb-size=512', '-cpu', 'max,la57=off']
+  const processor = hasKvm() ? ['-accel', 'kvm', '-cpu', 'host', '-smp', '2'] : EMULATED_CPU
   const machine = spawn(
     'qemu-system-x86_64',
     [
       ...processor,
-      ...['-M', 'q35,smm=off', '-m', String(MEMORY_MIB), '-smp', '2', '-display', 'none', '-no-reboot', '-nodefaults'],
+      ...['-M', 'q35,smm=off', '-m', String(MEMORY_MIB), '-display', 'none', '-no-reboot', '-nodefaults'],
       ...['-object', `memory-backend-memfd,id=memory,size=${MEMORY_MIB}M,share=on`, '-numa', 'node,memdev=memory'],
       ...['-chardev', `socket,id=files,path=${socket}`, '-device', 'vhost-user-fs-pci,chardev=files,tag=outside'],
       ...['-serial', 'stdio', '-serial', `file:${join(folder, 'status')}`, '-device', 'virtio-rng-pci'],
       ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, folder)],
-      // On a busy host, the kernel's check of its timer would fail.
-      ...['-append', `console=ttyS0 quiet panic=-1 no_timer_check mitigations=off checkout=${CHECKOUT}`],
+      // On a busy host, the kernel's check of its timer would fail. Random addresses would make QEMU translate each process anew.
+      ...['-append', `console=ttyS0 quiet panic=-1 no_timer_check mitigations=off norandmaps checkout=${CHECKOUT}`],
     ],
     { stdio: ['ignore', 'inherit', 'inherit'], env: { ...process.env, PATH } },
   )
