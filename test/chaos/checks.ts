@@ -69,6 +69,7 @@ async function checkNodes(world: World, { nodes, isRotating }: View): Promise<vo
     assert(info.LocalNodeState === 'active' && info.Error === '', `${name} is ${info.LocalNodeState}: ${info.Error}`)
     const node = nodes.find(({ ID }) => ID === info.NodeID)
     assert(node?.Status.State === 'ready', `${name} is ${node?.Status.State ?? 'not in the cluster'}`)
+    assert(node.Status.Conditions === undefined, `${name} is unhealthy: ${JSON.stringify(node.Status)}`)
     assert(node.Status.Addr === address, `${name} is listed with its old address`)
     const { Spec, ManagerStatus } = node
     const serves = ManagerStatus?.Reachability === 'reachable' && ManagerStatus.Addr === `${address}:2377`

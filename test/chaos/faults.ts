@@ -121,11 +121,26 @@ const fullDisk =
     await disk.makeRoom()
   }
 
-/** Only a reboot makes such a disk writable again. */
-const readOnlyDisk: Fault = async (strike) => {
-  await strike.machine.disk.fail()
-  await delay(strike.lastsMs)
-  await powerCut()({ ...strike, lastsMs: 0 })
+/** Faults of disks last longer than others, so that many outlast the time in which a node reports its condition. */
+const DISK_FAULT_FACTOR = 5
+
+/** Only this makes a failed disk writable again. */
+async function reboot(machine: Machine): Promise<void> {
+  await machine.powerOff()
+  await machine.powerOn()
+  await machine.startDaemon()
+}
+
+const readOnlyDisk: Fault = async ({ machine, lastsMs }) => {
+  await machine.disk.fail()
+  await delay(DISK_FAULT_FACTOR * lastsMs)
+  await reboot(machine)
+}
+
+const hungDisk: Fault = async ({ machine, lastsMs }) => {
+  await machine.disk.hang()
+  await delay(DISK_FAULT_FACTOR * lastsMs)
+  await machine.disk.resume()
 }
 
 /** What Essaim stores, by kind. The files inside containers, volumes and unpacked layers belong to their programs. */
@@ -221,6 +236,7 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'full-disk': fullDisk(),
   'restart-on-full-disk': fullDisk(restart('SIGTERM')),
   'read-only-disk': readOnlyDisk,
+  'hung-disk': hungDisk,
 }
 
 /** Faults that strike only one machine per round. No cluster survives if most of its managers lose their logs. */

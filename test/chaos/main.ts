@@ -85,6 +85,7 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const install = async (name: string, number: number): Promise<Machine> => {
     const machine = new Machine(network, await network.addHost(name, 10 + number), product, DRIVERS[driver].diskSize)
     await machine.install()
+    stack.defer(() => machine.disk.resume())
     return machine
   }
   const spare = await install('copy', 0)

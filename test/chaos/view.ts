@@ -7,7 +7,7 @@ export interface ListedNode {
   readonly ID: string
   readonly Description?: { readonly Hostname?: string }
   readonly Spec: { readonly Role: string; readonly Availability: string }
-  readonly Status: { readonly State: string; readonly Addr: string }
+  readonly Status: { readonly State: string; readonly Addr: string; readonly Conditions?: unknown }
   readonly ManagerStatus?: { readonly Reachability: string; readonly Leader?: boolean; readonly Addr: string }
 }
 
