@@ -23,6 +23,10 @@ export const OLD_BUGS: Readonly<Record<string, readonly SourceEdit[]>> = {
   /** A start that fails half-way, or a damaged record, leaves the container's network behind. */
   'leaked-sandbox': [
     { file: 'src/engine/lifecycle/launcher.ts', find: 'await Promise.allSettled([network])', put: '' },
-    { file: 'src/engine/lifecycle/recovery.ts', find: 'await removeOrphanedNetworks(context, known)', put: '' },
+    {
+      file: 'src/engine/lifecycle/recovery.ts',
+      find: 'for (const id of listOrphans(context)) await removeOrphan(context, id)',
+      put: '',
+    },
   ],
 }
