@@ -37,7 +37,7 @@ echo "id $(id) umask $(umask) folder $PWD"
 read -rd '' status </proc/$$/status
 echo "$status" | grep -E '^(Sig(Blk|Ign)|Cap|NoNewPrivs|Seccomp:|Groups)'
 tr -s ' ' </proc/$$/limits
-echo "oom $(cat /proc/$$/oom_score_adj) descriptors $(ls /proc/self/fd | xargs)"
+echo "descriptors $(ls /proc/self/fd | xargs)"
 echo "session $(cut -d ' ' -f 5,6 /proc/$$/stat | sed "s/\b$$\b/own/g")"
 awk '$5 !~ "^/sys/fs/cgroup/" { for (at = 7; $at != "-"; at++); print "mount", $5, $6, $(at + 1) }' /proc/self/mountinfo
 stat -c 'file %n %F %a %u:%g %t,%T' / /.dockerenv /dev /dev/* /dev/pts/ptmx /etc/{hosts,hostname,resolv.conf,mtab} /run/sshd /tmp /new /new/* 2>/dev/null

@@ -234,7 +234,8 @@ export class MemoryWatch {
     const { container, history } = watched
     if (!watched.wasJustKilled() || !this.#mayEvict || container.progress.eviction) return false
     const user = toMemoryUser(container, history)
-    return !user.isPlain && (!hasData(user) || container.oomScoreAdj === SUSPECT_SCORE)
+    if (user.isPlain || watched.peakBytes < user.reservedBytes) return false
+    return !hasData(user) || container.oomScoreAdj === SUSPECT_SCORE
   }
 
   /** Ranks a container by what it used before the kernel killed its process. */
