@@ -1,57 +1,81 @@
-/** Evictions and the cgroups of stacks with cgroup v2 and swap: `npm run test:vm -- test/vm/memory-swap.test.ts`. */
+/**
+ * Evictions and the cgroups of stacks with cgroup v2 and swap: `npm run test:vm -- test/vm/memory-swap.test.ts`.
+ * It runs only the engine, because a cluster needs a faster machine than an emulated one.
+ */
 import assert from 'node:assert/strict'
 import { execSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
-import { hostname } from 'node:os'
-import { after, before, test } from 'node:test'
+import { createReadStream, readFileSync } from 'node:fs'
+import { totalmem } from 'node:os'
+import { after, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { TestCluster, type TestHost } from '../kit/cluster.ts'
-import { memoryForContainers } from '../kit/greedy.ts'
-import {
-  assertUnharmed,
-  createScript,
-  deployScript,
-  findContainer,
-  holding,
-  leaking,
-  MEMORY_IMAGE,
-  SETTLE_MS,
-  trigger,
-  untilFailed,
-} from '../kit/memory-users.ts'
+import { createContainerEngine, type TaskExtras } from '../../src/engine/index.ts'
+import { createNetworkPlane } from '../../src/overlay/index.ts'
+import { DeviceCatalog } from '../../src/runtime/cdi/index.ts'
+import { createImages } from '../../src/runtime/image/index.ts'
+import { Volumes } from '../../src/runtime/volume/index.ts'
+import { systemClock } from '../../src/shared/base/clock.ts'
+import { createLogger } from '../../src/shared/base/logger.ts'
 
-/** The host's own cgroup has processes, so version 2 gives its children no memory controller. */
-const PARENT = '/swapping'
-const read = (file: string): string => readFileSync(`/sys/fs/cgroup${PARENT}/${file}`, 'utf8').trim()
+assert.match(readFileSync('/proc/cmdline', 'utf8'), / checkout=/, 'this is not the virtual machine of main.ts')
+execSync('modprobe zram && echo 100M >/sys/block/zram0/disksize && mkswap /dev/zram0 && swapon /dev/zram0')
+execSync('tar -cf /tmp/image.tar -C /bin busybox')
 
-let cluster: TestCluster
-let m1: TestHost
-
-before(async () => {
-  assert.equal(hostname(), 'vm', 'this test adds swap to the machine')
-  execSync('modprobe zram && echo 200M >/sys/block/zram0/disksize && mkswap /dev/zram0 && swapon /dev/zram0')
-  const flags = [...memoryForContainers(300), '--cgroup-parent', PARENT]
-  cluster = await TestCluster.start({ name: 'vmswap', hosts: ['m1'], flags })
-  m1 = cluster.host('m1')
-  await cluster.formSwarm(['m1'])
-  await cluster.importDemoImage(MEMORY_IMAGE)
+const MIB = 2 ** 20
+const basics = {
+  dataRoot: '/var/lib/essaim',
+  execRoot: '/run/essaim',
+  clock: systemClock(),
+  logger: createLogger({ level: 'warn' }),
+}
+const { images, snapshots } = createImages({ ...basics, usersOf: () => [] })
+const volumes = new Volumes(basics)
+const plane = createNetworkPlane({ ...basics, execRoot: '/run/essaim/net', stateDir: '/var/lib/essaim/network' })
+const engine = createContainerEngine({
+  ...basics,
+  images,
+  snapshots,
+  volumes,
+  plane,
+  devices: new DeviceCatalog([]),
+  reservedMemoryBytes: totalmem() - 200 * MIB,
 })
-after(async () => cluster[Symbol.asyncDispose]())
+const parts = [images, volumes, plane, engine]
+for (const part of parts) await part.start()
+await images.import(createReadStream('/tmp/image.tar'), { reference: 'busybox:latest' })
+engine.allowEvictions(true)
+after(async () => {
+  for (const part of parts.toReversed()) await part.stop()
+})
 
-test('a leak is evicted when memory and swap are both full, and the database survives', async () => {
-  await createScript(m1, 'database', holding(150), '--mount=source=data,target=/data')
-  await createScript(m1, 'leak', leaking(0.5))
-  const database = await findContainer(m1, 'database')
-  const leak = await findContainer(m1, 'leak')
-  await delay(SETTLE_MS)
-  await trigger(m1, leak)
-  const error = await untilFailed(m1, 'leak')
-  assert.ok(Number(/^evicted at (\d+) MiB, because it grew/.exec(error)?.[1]) > 300, error)
-  await assertUnharmed(m1, database)
+const read = (file: string): string => readFileSync(`/sys/fs/cgroup/essaim/${file}`, 'utf8').trim()
+const holding = (mebibytes: number): string => `/busybox dd if=/dev/zero bs=${mebibytes}M count=1 | /busybox sleep 6000`
+
+async function startTask(name: string, script: string, confinement?: TaskExtras['confinement']): Promise<string> {
+  const { id } = await engine.create({
+    request: { Image: 'busybox', Cmd: ['/busybox', 'sh', '-c', script], HostConfig: { NetworkMode: 'host' } },
+    task: { taskId: name, serviceId: name, stack: name, addresses: new Map(), confinement },
+  })
+  await engine.startContainer(id)
+  return id
+}
+
+test('a leak is evicted when memory and swap are both full, and a larger process survives', async ({ signal }) => {
+  const steady = await startTask('steady', holding(120))
+  await delay(30_000)
+  const leak = await startTask('leak', `while :; do ${holding(6)} & /busybox sleep 1; done`, 'stack')
+  await engine.wait(leak, 'not-running', signal)
+  const { eviction } = await engine.inspectBriefly(leak)
+  assert.ok(eviction && eviction.usedBytes > 150 * MIB, JSON.stringify(eviction))
+  assert.match(read(`${steady}/memory.events`), /^oom_kill 0$/m)
+
+  assert.ok(Number(read(`${steady}/memory.swap.current`)) > 10 * MIB)
+  const { taskMemory } = await engine.measure()
+  assert.equal(Math.round(Number(taskMemory.get('steady')?.memoryBytes) / MIB / 10), 12)
+  assert.equal(taskMemory.get('leak')?.memoryBytes, 0)
 })
 
 test('previews have a low CPU weight and half of the process ids', async () => {
-  await deployScript(m1, 'branch', 'sleep 6000', { oom_score_adj: 1_000 })
+  await startTask('branch', '/busybox sleep 6000', 'preview')
   assert.equal(read('previews/cpu.weight'), '10')
   assert.equal(Number(read('previews/pids.max')), Math.ceil(Number(read('pids.max')) / 2))
 })
