@@ -103,13 +103,18 @@ const memoryPressure: Fault = async ({ world, machine, lastsMs }) => {
 const HOUR_MS = 3_600_000
 const CLOCK_SHIFTS_MS = [10_000, HOUR_MS / 2, 48 * HOUR_MS, 400 * 24 * HOUR_MS]
 
-const changeClock: Fault = async ({ world, machine, random, lastsMs }) => {
-  const shiftMs = pick(random, CLOCK_SHIFTS_MS) * pick(random, [1, -1])
-  world.say(`${machine.name}: the clock says ${new Date(Date.now() + shiftMs).toISOString()}`)
-  machine.shiftClock(shiftMs)
-  await delay(lastsMs)
-  machine.shiftClock(0)
-}
+const changeClock =
+  (meanwhile?: Fault): Fault =>
+  async (strike) => {
+    const { world, machine, random, lastsMs } = strike
+    const to1970Ms = 24 * HOUR_MS - Date.now()
+    const shiftMs = pick(random, [to1970Ms, ...CLOCK_SHIFTS_MS.flatMap((ms) => [ms, -ms])])
+    world.say(`${machine.name}: the clock says ${new Date(Date.now() + shiftMs).toISOString()}`)
+    machine.shiftClock(shiftMs)
+    await meanwhile?.({ ...strike, lastsMs: 0 })
+    await delay(lastsMs)
+    machine.shiftClock(0)
+  }
 
 const fullDisk =
   (meanwhile?: Fault): Fault =>
@@ -231,7 +236,8 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'power-cut': powerCut(),
   'empty-agent-database': powerCut(emptyFiles('worker/CURRENT')),
   'empty-container-records': restart('SIGKILL', emptyFiles('containers/*/*.json*')),
-  'change-clock': changeClock,
+  'change-clock': changeClock(),
+  'boot-with-wrong-clock': changeClock(powerCut()),
   'memory-pressure': memoryPressure,
   'full-disk': fullDisk(),
   'restart-on-full-disk': fullDisk(restart('SIGTERM')),

@@ -1,9 +1,10 @@
 /** A host with a disk, a clock and an address of its own. */
 import assert from 'node:assert/strict'
-import { copyFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { copyFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { removeLeftovers, type Host, type HostNetwork } from '../../deploy/hosts/index.ts'
 import { TestHost } from '../kit/cluster.ts'
+import { FakeTime } from '../kit/fake-time.ts'
 import { Disk } from './disk.ts'
 import { memoryForContainers } from '../kit/greedy.ts'
 
@@ -17,7 +18,7 @@ const OTHER_ADDRESS = 100
 export class Machine extends TestHost {
   readonly disk: Disk
   readonly #network: HostNetwork
-  readonly #clockFile = join(this.host.stateDir, 'clock-shift')
+  #time: FakeTime | undefined
   #hasOtherAddress = false
 
   /** @param product folder with the bin/ and dist/ to run */
@@ -26,9 +27,6 @@ export class Machine extends TestHost {
     this.disk = new Disk(this.dataRoot, diskSize)
     this.#network = network
     this.product = product
-    this.shiftClock(0)
-    writeFileSync(`${this.#clockFile}.cjs`, `(${followClockFile.toString()})(${JSON.stringify(this.#clockFile)})`)
-    this.environment = { NODE_OPTIONS: `--require ${this.#clockFile}.cjs` }
   }
 
   override get address(): string {
@@ -81,6 +79,7 @@ export class Machine extends TestHost {
   /** Boots the machine, but does not start essaimd. */
   async powerOn(): Promise<void> {
     this.host = await this.#network.addHost(this.name, this.#number)
+    await this.#time?.install()
     await this.#configureNetwork()
     await this.disk.mount(this.host)
   }
@@ -107,10 +106,16 @@ export class Machine extends TestHost {
     await this.disk.mount(this.host)
   }
 
-  /** Sets the wall clock of Essaim's processes to the real time plus `shiftMs`. */
+  /** Enables `shiftClock`. Call it before essaimd starts. */
+  async installClock(): Promise<void> {
+    this.#time = new FakeTime(this)
+    await this.#time.install()
+  }
+
+  /** Sets the date of Essaim's processes to the real one plus `shiftMs`. */
   shiftClock(shiftMs: number): void {
-    writeFileSync(`${this.#clockFile}.next`, String(shiftMs))
-    renameSync(`${this.#clockFile}.next`, this.#clockFile)
+    assert(this.#time, `${this.name} has no clock of its own`)
+    this.#time.shift(shiftMs)
   }
 
   copyLogs(folder: string): void {
@@ -118,25 +123,6 @@ export class Machine extends TestHost {
     const logs = { essaimd: this.logFile, manager: join(this.files, 'manager.log') }
     for (const [name, file] of Object.entries(logs))
       if (existsSync(file)) copyFileSync(file, join(folder, `${this.name}-${name}.log`))
-  }
-}
-
-/**
- * Runs first in each process and thread of Essaim. Linux has no namespace for the wall clock, so this shifts the
- * function by which Essaim reads it. OpenSSL and the times of files keep the real time.
- */
-function followClockFile(file: string): void {
-  const fs = process.getBuiltinModule('node:fs')
-  const realNow = Date.now
-  let shiftMs = 0
-  let readAtMs = 0
-  Date.now = () => {
-    const nowMs = realNow()
-    if (nowMs - readAtMs > 200) {
-      shiftMs = Number(fs.readFileSync(file, 'utf8'))
-      readAtMs = nowMs
-    }
-    return nowMs + shiftMs
   }
 }
 

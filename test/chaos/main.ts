@@ -86,6 +86,7 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
     const machine = new Machine(network, await network.addHost(name, 10 + number), product, DRIVERS[driver].diskSize)
     await machine.install()
     stack.defer(() => machine.disk.resume())
+    await machine.installClock()
     return machine
   }
   const spare = await install('copy', 0)
