@@ -213,6 +213,7 @@ test('every route answers each role, a removed user, an expired user and a stran
       // Another stack's variables are refused by their stack, not by the role.
       const call = route
         .replace('/stacks/{name}', '/stacks/shop')
+        .replace('{stack}', 'shop')
         .replaceAll(/\{.*?\}/g, 'No-Such')
         .replace(' ', disturbing.test(route) ? ' /v1.1' : ' ')
       const response = await client.open(call, route.startsWith('POST') ? '{' : undefined)

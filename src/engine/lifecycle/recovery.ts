@@ -40,7 +40,11 @@ export async function recover(parts: RecoveryParts): Promise<void> {
       fix: `run "docker rm -f ${shortId(id)}"`,
     }
     await quarantine.loadAsync(id, subject, async () => {
-      if (quarantine.has(id)) return await started.promise.then(() => recoverLate(parts, id))
+      if (quarantine.has(id)) {
+        await started.promise
+        await recoverLate(parts, id)
+        return
+      }
       const record = records.load(id)
       if (record) adopt(context, record)
     })

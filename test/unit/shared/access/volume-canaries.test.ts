@@ -25,6 +25,7 @@ import { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { AbsentVolume, FoundVolume } from '../../../../proto/gen/volumes.ts'
 import { startRestore } from '../../../../src/manager/backup/restores.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
+import { isOpen } from '../../../../src/manager/stacks/releases/point-steps.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/specs.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'
 import { abortOperation, commitOperation } from '../../../../src/manager/volumes/operations.ts'
@@ -39,6 +40,8 @@ import { Team } from './team.ts'
 
 const SEED = process.env['SEED']
 const VIEWER = StoredUser.create({ spec: { role: 'viewer', grants: { Stacks: { values: ['*'] } } } })
+/** These nodes make no restore points. A release continues without one after this time. */
+const POINT_TIMEOUT_MS = 33_000
 const PROGRAM_OUTPUT = 'duplicate key (card)=(4242)'
 
 /** The test writes the reports about its volumes. */
@@ -90,6 +93,10 @@ class World {
   async settle(): Promise<void> {
     for (let round = 0; round < 3; round += 1) {
       await this.scene.run(3_000)
+      const awaitsPoint = [...this.scene.view.list('release')].some(
+        ({ endedAtMs, points }) => endedAtMs === 0 && points.some(isOpen),
+      )
+      if (awaitsPoint) await this.scene.run(POINT_TIMEOUT_MS)
       await this.scene.write((view) => {
         for (const volume of [...view.list('volume')]) {
           const { id, name, nodeId, secretHash, operation } = volume
