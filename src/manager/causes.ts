@@ -1,6 +1,6 @@
 /** Stores causes only when every manager can keep them. Until then, readers translate the texts. */
 import { StoredTaskCause, type Service, type NodeDescription } from '../../proto/gen/objects.ts'
-import { CAUSES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
+import { CAUSES_LEVEL, ESTIMATES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
 import type { TaskCause } from '../shared/causes/tasks.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -10,8 +10,12 @@ export const keepsCauses = (view: ReadView): boolean => (view.cluster()?.feature
 export function toStoredCause(view: ReadView, cause: TaskCause | undefined): StoredTaskCause | undefined {
   if (cause === undefined || !keepsCauses(view)) return undefined
   const stored = StoredTaskCause.create(cause)
-  const keepsRestriction = (view.cluster()?.featureLevel ?? 0) >= RESTRICTIONS_LEVEL
-  return keepsRestriction ? stored : { ...stored, restriction: undefined, stack: undefined }
+  const level = view.cluster()?.featureLevel ?? 0
+  return {
+    ...stored,
+    ...(level < RESTRICTIONS_LEVEL && { restriction: undefined, stack: undefined }),
+    ...(level < ESTIMATES_LEVEL && { usedBytes: undefined, reason: undefined }),
+  }
 }
 
 /** Leaves out which task has stopped the service's update, unless that can be stored. */

@@ -353,7 +353,7 @@ class ComposedManager implements Manager {
       }),
       new GitLoop({ store, clock, logger }),
       new ScheduleLoop({ store, clock, logger }),
-      new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),
+      new ImageUpdater({ store, clock, logger, usage, registry: this.#tagQueries }),
     ]
   }
 

@@ -12,6 +12,7 @@ import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import type { TagQueries } from './tag-queries.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
+import type { SampleFeed } from '../usage.ts'
 
 /** Further checks wait, so that a new leader does not flood a registry. */
 const CHECKS_AT_ONCE = 8
@@ -33,11 +34,15 @@ export class ImageUpdater extends PolicyLoop {
   readonly #registry: Pick<TagQueries, 'digestOf'>
   /** By service id. Only in memory, so that a check without a change writes nothing. A new leader checks at once. */
   readonly #checks = new Map<string, Check>()
+  readonly #usage: SampleFeed | undefined
   #checking = 0
 
-  constructor(components: PolicyLoopComponents & { readonly registry: Pick<TagQueries, 'digestOf'> }) {
+  constructor(
+    components: PolicyLoopComponents & { readonly registry: Pick<TagQueries, 'digestOf'>; readonly usage?: SampleFeed },
+  ) {
     super(components, 'image-updater')
     this.#registry = components.registry
+    this.#usage = components.usage
   }
 
   protected override follow(): readonly Cleanup[] {
@@ -61,7 +66,8 @@ export class ImageUpdater extends PolicyLoop {
       const policy = parsePolicies(service?.spec).image
       if (service && policy && this.#isDue(service, policy)) void this.#check(service, policy, signal)
     }
-    return (service, view) => decideImage(service, this.#checks.get(service.id), view, readDate(this.clock).latestMs)
+    return (service, view) =>
+      decideImage(service, this.#checks.get(service.id), view, readDate(this.clock).latestMs, this.#usage)
   }
 
   #isDue(service: Service, { periodMs }: ImagePolicy): boolean {
@@ -90,7 +96,13 @@ export class ImageUpdater extends PolicyLoop {
   }
 }
 
-function decideImage(service: Service, check: Check | undefined, view: ReadView, nowMs: number): Service {
+function decideImage(
+  service: Service,
+  check: Check | undefined,
+  view: ReadView,
+  nowMs: number,
+  usage: SampleFeed | undefined,
+): Service {
   // A new image would cancel the release.
   if (isUpdating(service) || isBeingReleased(view, service)) return service
   if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)
@@ -114,7 +126,7 @@ function decideImage(service: Service, check: Check | undefined, view: ReadView,
   if (service.scaling && [...view.tasks({ serviceId: service.id })].every(isRemoved)) return service
   const specVersion = nextSpecVersion(service, view.index)
   const status = { answeredRequests, triedImage: image, specVersion, message: `updated to ${image}` }
-  return withStatus(withChosenOrder(view, withImage(service, image, specVersion)), status)
+  return withStatus(withChosenOrder(view, withImage(service, image, specVersion), usage?.samples()), status)
 }
 
 /** Returns true if the check found an image that the service neither runs nor was rolled back from. */

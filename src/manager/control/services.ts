@@ -55,6 +55,7 @@ import { checkMountDrivers } from '../volumes/mount-drivers.ts'
 import { checkLabelValues } from '../volumes/status.ts'
 import { volumeWarnings, warnOfLostData, warnOfStranding } from '../volumes/warnings.ts'
 import { formatCause, restoreVersion } from './versions.ts'
+import type { SamplesByNode } from '../placement/index.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
 const MODE_NAMES: Readonly<Record<string, string>> = {
@@ -64,7 +65,7 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
   globalJob: 'global-job',
 }
 
-export function serviceHandlers({ store, wholeStore = store, clock, random }: ControlParts) {
+export function serviceHandlers({ store, wholeStore = store, clock, random, usage }: ControlParts) {
   return {
     async createService({ spec, user }: CreateServiceRequest, call: CallContext): Promise<ServiceReply> {
       validateServiceSpec(spec)
@@ -92,7 +93,10 @@ export function serviceHandlers({ store, wholeStore = store, clock, random }: Co
         return {
           id: service.id,
           before: service,
-          warnings: [...changeService(view, service, { ...request, spec }, change), ...warnOfLostData(view, service)],
+          warnings: [
+            ...changeService(view, service, { ...request, spec }, change, usage?.samples()),
+            ...warnOfLostData(view, service),
+          ],
         }
       })
       return store.view((view) => ({
@@ -164,6 +168,7 @@ export function changeService(
   service: Service,
   request: ServiceUpdate,
   change: SpecChange,
+  samples?: SamplesByNode,
 ): readonly string[] {
   const { atMs } = change
   const kept = request.spec && keepMigratedData(service.spec, request.spec)
@@ -180,7 +185,7 @@ export function changeService(
         ...ignoredReplicas(service, next),
         ...(kept?.warnings ?? []),
       ]
-  const ordered = request.choosesOrder === true ? withChosenOrder(view, next) : next
+  const ordered = request.choosesOrder === true ? withChosenOrder(view, next, samples) : next
   const permitted = withEmptyStart(view, withNeededSharing(view, ordered))
   const updated = withNextIteration(withStatuses(permitted, atMs), atMs)
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)

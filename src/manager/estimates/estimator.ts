@@ -2,7 +2,7 @@
 import { TaskState, UpdateState } from '../../../proto/gen/objects.ts'
 import type { Estimate, Estimate_Amounts as Amounts, Node, Service, Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample, TaskSample } from '../../../proto/gen/usage.ts'
-import { memoryForTasks } from '../placement/index.ts'
+import { MAX_TASK_BYTES, memoryForTasks } from '../placement/index.ts'
 import { isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
@@ -16,8 +16,7 @@ const MEMORY_STEP_BYTES = 4 * 2 ** 20
 const CPU_STEP_NANOS = 0.01e9
 /** CPU use is averaged over about five minutes. A burst only slows other tasks briefly, and needs no room. */
 const CPU_SMOOTHING = 1 / 30
-/** Bounds for what a node claims, far above real machines. Sums over many tasks must remain safe integers. */
-const MAX_TASK_BYTES = 2 ** 42
+/** A bound for what a node claims, far above real machines. */
 const MAX_TASK_NANO_CPUS = 4_096e9
 
 const NO_AMOUNTS: Amounts = { memoryBytes: 0, nanoCpus: 0 }

@@ -4,11 +4,12 @@
  * Pressure is read from what a node uses now, never from estimates: other nodes influence those, and could otherwise draw
  * tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes back.
  */
-import { MountType, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+import { MountType, PublishMode, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { nodeAttribute } from '../constraint/index.ts'
+import { isOnHostNetwork } from '../http-services.ts'
 import { computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, takesTasks } from '../placement/index.ts'
 import type { Footprint, MemoryBalance } from '../placement/index.ts'
 import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
@@ -95,19 +96,24 @@ function mayMove(view: ReadView, service: Service, task: Task, nowMs: number): b
   // With `on-failure`, the task may be a batch that runs to its end, and would begin again.
   if ((task.spec?.restart?.condition ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
   if (task.predecessor?.isMove === true && nowMs - createdAtMs(task) < STAY_MS) return false
-  return isStateless(view, service, task) && isAtRest(view, service)
+  return isStateless(view, service, task) && !usesItsHost(view, service) && isAtRest(view, service)
 }
 
 /** A read-only volume keeps its task in place too, because other nodes do not have its files. */
 function isStateless(view: ReadView, service: Service, task: Task): boolean {
   const mounts = containerOf(service.spec)?.mounts ?? []
-  const writes = mounts.some(
-    ({ type, readOnly }) => !readOnly && (type === MountType.VOLUME || type === MountType.BIND),
-  )
+  const writes = mounts.some(({ type, readOnly }) => !readOnly && type === MountType.VOLUME)
   const targets = new Set(mounts.map(({ target }) => resolvePath('/', target)))
   const imageVolumes = task.status?.container?.imageVolumes?.split(',') ?? []
   const hasAnonymousVolume = imageVolumes.some((path) => !targets.has(resolvePath('/', path)))
   return !writes && !hasAnonymousVolume && !keepsData(service) && !runsDatabase(view, service)
+}
+
+/** Clients reach such a task at its node's address, or it reads files that may differ on other nodes. */
+function usesItsHost(view: ReadView, service: Service): boolean {
+  const hasHostPort = service.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.HOST) === true
+  const hasBindMount = containerOf(service.spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
+  return hasHostPort || hasBindMount || isOnHostNetwork(service, view)
 }
 
 /** Returns true if every slot has exactly one running task, so that a service loses at most one replica at a time. */

@@ -12,7 +12,7 @@ import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { mayRelievePressure } from '../service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { followsEviction } from '../task-rules/predecessor.ts'
-import { createdAtMs, isDead, isStuck, isWanted, stateOf } from '../task-rules/task-life.ts'
+import { createdAtMs, isDead, isStuck, isWanted, stateOf, wasEvicted } from '../task-rules/task-life.ts'
 import type { SampleFeed } from '../usage.ts'
 import { isUnderPressure, planRelief, type TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -93,6 +93,9 @@ export class PressureLoop extends RoundLoop {
     for (const task of this.#listReplacements(view)) {
       const staysHere = task.nodeId === '' || task.nodeId === nodeId
       if (task.predecessor?.nodeId !== nodeId || !staysHere || isDead(task)) continue
+      // After a start-first replacement was evicted, the old task still runs. Another node may have reported that size.
+      const old = view.get('task', task.predecessor.taskId)
+      if (old !== undefined && !wasEvicted(old)) continue
       const measured = sample?.tasks.find(({ taskId }) => taskId === task.id)?.memoryBytes ?? 0
       bytes += Math.max(0, task.predecessor.usedBytes - measured)
     }

@@ -99,9 +99,12 @@ export class UpdateProgress {
     }
   }
 
-  /** An excused eviction proves nothing about the new spec, so the update follows the next task of that slot. */
+  /** An excused eviction or a node's fault proves nothing about the new spec, so the update follows the slot's next task. */
   restarted(key: SlotKey, task: Task, nowMs: number): void {
-    if (followsEviction(task) && this.#byKey.get(key)?.failed === false) this.made(key, task, nowMs)
+    const last = this.#byKey.get(key)
+    if (last === undefined || last.failed) return
+    const neverRan = last.settled && last.runningSinceMs === undefined
+    if (followsEviction(task) || neverRan) this.made(key, task, nowMs)
   }
 
   #observeOld(key: SlotKey, task: Task, nowMs: number): void {

@@ -19,6 +19,7 @@ export {
   capEstimate,
   ESTIMATE_MARGIN,
   findEstimate,
+  MAX_TASK_BYTES,
   NO_FOOTPRINT,
   toDeclaredResources,
   toFootprint,

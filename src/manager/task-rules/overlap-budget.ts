@@ -35,6 +35,9 @@ export class OverlapBudget {
     for (const own of byNode.values()) {
       const bytes = this.#measure(own, parallelism)
       if (bytes === 0) continue
+      const [anyTarget] = this.#listTargets(service, own, byNode)
+      // If every node refuses the new task, memory is not the obstacle, and the old task must keep running.
+      if (anyTarget === undefined) return undefined
       // With one slot at a time, each overlap can use the memory of the previous one.
       const total = (nodeId: string): number =>
         parallelism === 1 ? Math.max(claims.get(nodeId) ?? 0, bytes) : (claims.get(nodeId) ?? 0) + bytes
@@ -69,8 +72,6 @@ export class OverlapBudget {
       const keepsSpread = mustLeave || (byNode.get(node.id)?.length ?? 0) < own.length
       if (keepsSpread && refusalOn(this.#view, replacement, node) === undefined) yield node.id
     }
-    // If every node refuses the new task, memory is not the obstacle, and the old task must keep running.
-    if (mustLeave) yield task.nodeId
   }
 
   #availableOn(nodeId: string): number {

@@ -1,6 +1,7 @@
 /** Describes the task that a new task replaces, for the scheduler and the restart policy. Pure. */
 import { TaskState, type Task, type Task_Predecessor as Predecessor } from '../../../proto/gen/objects.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { MAX_TASK_BYTES } from '../placement/index.ts'
 import { createdAtMs, isWanted, mayRun, newestFirst, wasEvicted } from './task-life.ts'
 
 /** How long the replacement of an evicted task waits for room, before it starts without. Each eviction doubles this. */
@@ -26,7 +27,10 @@ export function countEvictions(failed: Task): Pick<Predecessor, 'evictions' | 'u
   const earlier = lifeMs < BACKOFF_RESET_MS ? failed.predecessor : undefined
   return {
     evictions: (earlier?.evictions ?? 0) + 1,
-    usedBytes: Math.max(earlier?.usedBytes ?? 0, cause?.code === 'evicted' ? cause.usedBytes : 0),
+    usedBytes: Math.max(
+      earlier?.usedBytes ?? 0,
+      cause?.code === 'evicted' ? Math.min(cause.usedBytes, MAX_TASK_BYTES) : 0,
+    ),
   }
 }
 

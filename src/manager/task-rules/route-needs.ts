@@ -22,19 +22,33 @@ function listDeclaredServices(view: ReadView, member: Service): readonly Release
   return view.get('releaseContent', newest?.id ?? '')?.services ?? []
 }
 
+/** Returns the services of the member's stack, and a check whether one of them needs another directly. */
+function readGraph(view: ReadView, member: Service) {
+  const services = listStackServices(view, member).map((each) => (each.id === member.id ? member : each))
+  const declared = new Map(
+    listDeclaredServices(view, member).map(({ name, dependsOn }) => [
+      name,
+      new Set(dependsOn.map(({ service }) => service)),
+    ]),
+  )
+  const connected = new Map(services.map((each) => [each.id, new Set(findLinks(view, each)?.serviceIds)]))
+  const needs = (client: Service, server: Service): boolean =>
+    connected.get(client.id)?.has(server.id) === true || declared.get(nameOf(client))?.has(nameOf(server)) === true
+  return { services, needs }
+}
+
+/** Returns the other services that a breadth-first search reaches from `start`. */
+function listReachable(start: Service, services: readonly Service[], hasEdge: (from: Service, to: Service) => boolean) {
+  const found = new Set([start])
+  // The loop also visits the services that it adds.
+  for (const from of found) for (const to of services) if (hasEdge(from, to)) found.add(to)
+  return [...found].slice(1)
+}
+
 /** Returns the services that the routes of `routed` need, the nearest first. */
 export function listNeededServices(view: ReadView, routed: Service): readonly Service[] {
-  const others = listStackServices(view, routed).filter(({ id }) => id !== routed.id)
-  const declared = listDeclaredServices(view, routed)
-  const found = new Set([routed])
-  // The loop also visits the services that it adds.
-  for (const client of found) {
-    const { dependsOn = [] } = declared.find(({ name }) => name === nameOf(client)) ?? {}
-    const connected = new Set(findLinks(view, client)?.serviceIds)
-    for (const other of others)
-      if (connected.has(other.id) || dependsOn.some(({ service }) => service === nameOf(other))) found.add(other)
-  }
-  return [...found].slice(1)
+  const { services, needs } = readGraph(view, routed)
+  return listReachable(routed, services, needs)
 }
 
 /** Combines the links of a service's tasks. The newest one decides whether it listens. Undefined if nothing is known. */
@@ -52,7 +66,7 @@ export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLi
 export function listDependentRoutes(view: ReadView, service: Service): readonly Service[] {
   if (view.cluster()?.http?.enabled !== true || stackOf(service) === '') return []
   if (service.jobStatus !== undefined || findLinks(view, service)?.listens !== true) return []
-  return listStackServices(view, service)
-    .filter((other) => other.id !== service.id && hasRoutes(other, view))
-    .filter((routed) => listNeededServices(view, routed).some(({ id }) => id === service.id))
+  const { services, needs } = readGraph(view, service)
+  const clients = new Set(listReachable(service, services, (server, client) => needs(client, server)))
+  return services.filter((each) => clients.has(each) && hasRoutes(each, view))
 }

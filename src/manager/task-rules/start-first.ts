@@ -22,11 +22,11 @@ export function mayStartFirst(view: ReadView, service: Service): boolean {
 }
 
 /** Gives an update outside of a release the order that a release would choose. Only for a service that a release has deployed. */
-export function withChosenOrder(view: ReadView, service: Service): Service {
+export function withChosenOrder(view: ReadView, service: Service, samples = NO_SAMPLES): Service {
   const entry = findReleaseEntry(view, service)
   if (entry === undefined || entry.hasOrder || (entry.hasRollbackOrder && isRollingBack(service))) return service
   if (!mayStartFirst(view, service)) return service
-  const shortage = new OverlapBudget(view, NO_SAMPLES).claim(service)
+  const shortage = new OverlapBudget(view, samples).claim(service)
   return shortage === undefined ? { ...service, startFirstVersion: service.specVersion } : service
 }
 

@@ -1,7 +1,16 @@
 /** Estimates, placement, evictions and moves, with the leader's real loops and simulated nodes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FailureAction, GitSource, TaskState, UpdateOrder, UpdateState } from '../../../../proto/gen/objects.ts'
+import {
+  FailureAction,
+  GitSource,
+  MountType,
+  PublishMode,
+  ServiceSpec,
+  TaskState,
+  UpdateOrder,
+  UpdateState,
+} from '../../../../proto/gen/objects.ts'
 import { computeCapacity, forecastNode } from '../../../../src/manager/forecast/index.ts'
 import { findEstimate } from '../../../../src/manager/placement/index.ts'
 import { OverlapBudget } from '../../../../src/manager/task-rules/overlap-budget.ts'
@@ -220,4 +229,27 @@ test('the services of a release share the memory for their second tasks', async 
   assert.deepEqual(plan(), [true, false])
   await cluster.addNode(1_000 * MIB)
   assert.deepEqual(plan(), [true, true])
+})
+
+test('a release that no node accepts keeps start-first, so that the old task is not stopped in vain', async () => {
+  const cluster = await start([1_000])
+  await deploy(cluster, { web: 700 })
+  const budget = new OverlapBudget(cluster.view, cluster.usage.samples())
+  assert.equal(budget.claim({ ...cluster.service('web'), spec: ServiceSpec.fromPartial(on('typo')) }), undefined)
+  assert.match(budget.claim(cluster.service('web')) ?? '', /stops each task before/)
+})
+
+test("tasks that use their host's address or files stay, while another one moves", async () => {
+  const cluster = await start([1_000])
+  const ports = [{ mode: PublishMode.HOST, publishedPort: 8080, targetPort: 80 }]
+  const mounts = [{ type: MountType.BIND, source: '/etc/app', target: '/etc/app', readOnly: true }]
+  await deploy(cluster, { proxy: 470 }, { endpoint: { ports } })
+  await deploy(cluster, { reader: 470 }, { task: { runtime: { $case: 'container', value: { mounts } } } })
+  await deploy(cluster, { free: 20 })
+  await cluster.addNode(4_000 * MIB)
+  await cluster.clock.run(HOUR_MS)
+  assert.deepEqual(
+    ['proxy', 'reader', 'free'].flatMap((name) => cluster.homes(name)),
+    ['n1', 'n1', 'n2'],
+  )
 })
