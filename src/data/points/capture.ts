@@ -44,7 +44,7 @@ export class PointCapture implements AsyncDisposable {
     if (copy === undefined) return
     if (copy.since !== undefined) {
       const grownBytes = (await usedSpace(copy.source, signal)) - (await usedSpace(copy.target, signal))
-      if (grownBytes > 0) await this.#space.require('disk', grownBytes)
+      if (grownBytes > 0) await this.#space.require('disk', grownBytes, volume.pointOrder?.isBestEffort)
       if (!live.isMounted || clock.wallMs() - copy.since.wallMs < REPEAT_AFTER_MS) return
     }
     await this.#copy(copy, { live: true, signal })
@@ -61,7 +61,7 @@ export class PointCapture implements AsyncDisposable {
     const place = placeOf(live.driver.name)
     const bytes = place === 'pool' ? 0 : await usedSpace(live.path, signal)
     if (bytes > maxBytes) throw resourceExhausted('too-large', `it is larger than ${formatSize(maxBytes)}`)
-    await this.#space.require(place, bytes)
+    await this.#space.require(place, bytes, volume.pointOrder?.isBestEffort)
     const data = await this.#components.kept.createDraft(live)
     const draft = { volume, live, data, copy: place === 'pool' ? undefined : { source: live.path, target: data.path } }
     this.#drafts.set(live.dataId, draft)

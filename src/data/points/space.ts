@@ -3,6 +3,7 @@ import { PointKind } from '../../../proto/gen/objects.ts'
 import { runFileJob } from '../../runtime/file-jobs/index.ts'
 import { usedSpace, type DiskVolume } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { DISK_LIMITS, findLack, type Amount, type Space } from '../../shared/base/disk-limits.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
@@ -53,12 +54,14 @@ export class PointSpace {
   /** By data id. The files of a point never change. */
   readonly #amounts = new Map<string, Amount>()
   #caches: (Expiring & { readonly bytes: Promise<number> }) | undefined
-  #losses: readonly Loss[]
+  #losses: readonly Loss[] = []
 
   constructor(components: PointComponents, store: PointStore) {
     this.#components = components
     this.#store = store
-    this.#losses = readLosses(components.lossFile)
+    bestEffortSync('read the list of evicted restore points', () => {
+      this.#losses = readLosses(components.lossFile)
+    })
     for (const place of PLACES) {
       components.evictions.register('restore-points', { yieldOne: () => this.#evictOne(place, 'spare') }, place)
       components.evictions.register('protected-points', { yieldOne: () => this.#evictOne(place, 'last') }, place)
@@ -86,10 +89,14 @@ export class PointSpace {
     await evictions.apply(planForShortage(place, 'restore-points'))
   }
 
-  /** Makes room for a new point. @throws resource-exhausted `no-space` if it would make space short */
-  async require(place: Place, bytes: number): Promise<void> {
+  /**
+   * Makes room for a new point. A best-effort point evicts only caches, because other points may undo a migration.
+   *
+   * @throws resource-exhausted `no-space` if it would make space short
+   */
+  async require(place: Place, bytes: number, isBestEffort = false): Promise<void> {
     const need = { purpose: 'restore point', place, bytes } as const
-    await this.#makeRoom(need)
+    await this.#makeRoom(need, !isBestEffort)
     const lacking = computeCopyLack(need, this.#components.evictions.measure(place))
     if (lacking > 0)
       throw resourceExhausted(
@@ -104,14 +111,15 @@ export class PointSpace {
   }
 
   /** The caches' size is an estimate. So whether points would help is decided again when the caches are gone. */
-  async #makeRoom(need: CopyNeed): Promise<void> {
+  async #makeRoom(need: CopyNeed, mayEvictPoints = true): Promise<void> {
     const { evictions } = this.#components
     const { place } = need
     if (computeCopyLack(need, evictions.measure(place)) <= 0) return
-    const pointBytes = sum((await this.#listEvictable(place, 'spare')).map(({ bytes }) => bytes))
+    const points = mayEvictPoints ? await this.#listEvictable(place, 'spare') : []
+    const pointBytes = sum(points.map(({ bytes }) => bytes))
     const spareBytes = pointBytes + (await evictions.measureSpare('disk'))
     await evictions.apply(planForCopy({ ...need, place: 'disk' }, evictions.measure('disk'), spareBytes, 'old-logs'))
-    await evictions.apply(planForCopy(need, evictions.measure(place), pointBytes, 'restore-points'))
+    if (mayEvictPoints) await evictions.apply(planForCopy(need, evictions.measure(place), pointBytes, 'restore-points'))
   }
 
   /** Estimates how many bytes a user must free before this point can be restored; 0 if it fits. */

@@ -1,5 +1,4 @@
 /** Protects containers whose records cannot be read. Their processes, networks and files stay as they are. */
-import { ANONYMOUS_LABEL } from '../../runtime/volume/index.ts'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { conflict } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
@@ -8,14 +7,9 @@ import type { Container } from '../container.ts'
 import { bundleFolder, type EngineContext } from '../context.ts'
 import { removeResources } from './orphans.ts'
 
-/** Reserves the names of quarantined containers, and every anonymous volume that may be theirs. */
+/** Reserves the names of quarantined containers, and every unused volume that may be theirs. */
 export function reserveFor({ records, directory, options: { volumes } }: EngineContext, ids: readonly string[]): void {
-  const unused = volumes.list(
-    new Map([
-      ['dangling', ['true']],
-      ['label', [ANONYMOUS_LABEL]],
-    ]),
-  )
+  const unused = volumes.list(new Map([['dangling', ['true']]]))
   for (const id of ids) {
     for (const { Name } of unused) volumes.refer(Name, id)
     bestEffortSync('reserve the name of a quarantined container', () => {
@@ -27,7 +21,7 @@ export function reserveFor({ records, directory, options: { volumes } }: EngineC
 
 /** Undoes `reserveFor`. */
 export function releaseReserved({ directory, options: { volumes } }: EngineContext, id: string): void {
-  for (const { Name } of volumes.list(new Map([['label', [ANONYMOUS_LABEL]]]))) volumes.unrefer(Name, id)
+  for (const { Name } of volumes.list(new Map())) volumes.unrefer(Name, id)
   directory.releaseNamesOf(id)
 }
 

@@ -3,6 +3,7 @@
  * `syncFilesystem`, which run on libuv's pool. Errors have `code` and `syscall` like those of Node.
  */
 import { closeSync, openSync } from 'node:fs'
+import pLimit from 'p-limit'
 import { libc, systemError } from '../../../shared/base/libc.ts'
 
 export const MS_BIND = 0x1000
@@ -93,6 +94,9 @@ export function openSocketPair(bytes: number): { readonly reader: number; readon
   return { reader, writer }
 }
 
+/** libuv has four threads. If slow syncs took all of them, the disk probe would wait too, and report a hung disk. */
+const limitSyncs = pLimit(2)
+
 /**
  * Calls syncfs(2) off the main thread for the filesystem that contains `folder`.
  * @throws the system's error
@@ -100,7 +104,7 @@ export function openSocketPair(bytes: number): { readonly reader: number; readon
 export async function syncFilesystem(folder: string): Promise<void> {
   const fd = openSync(folder, 'r')
   try {
-    if ((await libc.syncfs(fd)) !== 0) throw new Error(`syncfs ${folder} failed`)
+    if ((await limitSyncs(() => libc.syncfs(fd))) !== 0) throw new Error(`syncfs ${folder} failed`)
   } finally {
     closeSync(fd)
   }
