@@ -150,7 +150,11 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   await warnings(/The backup of (volume db-log on w1|the cluster's state) has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
   await historySays(m1, /^The backup of the volume db-log failed: .* has no backups of a cluster/m)
-  assert.match(await failure(m1, page('Restore a volume')), /nothing was changed: .* does not have this backup/)
+  assert.match(await failure(m1, page('Restore a volume')), /also write to db-log.*--keep db-log/)
+  assert.match(
+    await failure(m1, 'essaim backup restore db-data db-log'),
+    /nothing was changed: .* does not have this backup/,
+  )
   assert.equal(existsSync(target), false)
   assert.equal(await inTask(w1, 'db', 'cat /data/note'), 'first')
   renameSync(`${target}.away`, target)

@@ -259,7 +259,8 @@ test("a task fails if its namespace does, and gets the host's ids only if the da
   await restart()
   await m1.host.run(['mount', '--bind', '/bin/false', '/usr/bin/unshare'])
   const command = "essaim stack run --entrypoint sh crun web -c 'cat /proc/1/uid_map; busybox stat -c %u /seed/file'"
-  await assert.rejects(run(command), /stack crun gets no user ids/)
+  await assert.rejects(run(command), /node m1 cannot start containers/)
+  assert.match(await run('essaim status || true'), /gets no user ids/)
   await restart()
   await m1.host.run(['umount', '/usr/bin/unshare'])
   assert.match(await run(command), /0 +0 +4294967295\n197609$/)

@@ -120,8 +120,7 @@ const SERVICE = [
       [
         {
           flags: '--mode <mode>',
-          help: 'Service mode ("replicated", "global", "replicated-job", "global-job")',
-          default: 'replicated',
+          help: 'Service mode ("replicated", "global", "replicated-job", "global-job") (default "replicated", or "replicated-job" with --schedule)',
           choices: ['replicated', 'global', 'replicated-job', 'global-job'],
         },
       ],
