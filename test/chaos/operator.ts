@@ -63,7 +63,7 @@ async function repair(world: World, manager: Machine, machine: Machine): Promise
   if (error.includes('was removed from')) await world.command(machine, 'swarm', 'leave', '--force')
   else if (state === 'inactive') await join(machine, manager, 'worker')
   else if (managers.includes(machine.name)) {
-    if (error.includes('docker node demote')) await setRole(world, manager, machine, 'demote')
+    if (error.includes('essaim node demote')) await setRole(world, manager, machine, 'demote')
   } else if (state === 'active' && !isManager && managers.length < world.setting.managerCount)
     await setRole(world, manager, machine, 'promote')
 }

@@ -88,7 +88,7 @@ scenario(
     await eventually('the volume to be old enough', () => Promise.resolve(Date.now() > createdAtMs + 31_000))
     stack.file = { ...stack.file, name: 'unused' }
     await stack.apply({ changes: ['node'], client: 'docker', mode: 'deploy' })
-    await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`docker service rm ${old}`))
+    await taskSays(m1, `shop_${stack.file.name}`, new RegExp(`essaim service rm ${old}`))
     await m1.docker('service', 'rm', old)
     await stack.check(database)
     assert.equal((await stack.listServers())[0]?.host.name, stack.file.node)

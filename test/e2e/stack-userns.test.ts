@@ -263,6 +263,10 @@ test("a task fails if its namespace does, and gets the host's ids only if the da
   assert.match(await run('essaim status || true'), /gets no user ids/)
   await restart()
   await m1.host.run(['umount', '/usr/bin/unshare'])
+  await eventually(
+    'the condition to clear',
+    async () => !(await run('essaim status || true')).includes('cannot start containers'),
+  )
   assert.match(await run(command), /0 +0 +4294967295\n197609$/)
   assert.match(await run('essaim system check || true'), /user namespaces.*cannot create a user namespace/)
 })

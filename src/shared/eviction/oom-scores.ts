@@ -10,6 +10,8 @@ import { hasData, isOomImminent, rankVictims, type MemoryRoom, type MemoryUser }
 export const EXPENDABLE_SCORE = 1_000
 /** Even the smallest worker of such a container goes before a database that has most of the memory. */
 export const SUSPECT_SCORE = 950
+/** All memory of a new container is growth. So each of its processes goes before those of a steady container. */
+const ARRIVING_SCORE = 750
 /** The container's own share is subtracted, so that the kernel compares growth since the last reading, not size. */
 const STATELESS_SCORE = 700
 const PROTECTED_SCORE = 0
@@ -30,6 +32,7 @@ export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): R
     if (user.kind === 'expendable') return EXPENDABLE_SCORE
     if (user === suspect) return SUSPECT_SCORE
     if (hasData(user) || usedBytes < user.reservedBytes) return PROTECTED_SCORE
+    if (user.history.arrival !== undefined) return ARRIVING_SCORE
     const score = STATELESS_SCORE - (1_000 * usedBytes) / room.totalBytes
     return Math.max(PROTECTED_SCORE, Math.floor(score / SCORE_STEP) * SCORE_STEP)
   }

@@ -144,3 +144,10 @@ test('a leak counts as steady growth, unlike a warm-up, a daily cycle, or a leak
   for (let hours = 48; hours < 400; hours += 5)
     assert.ok(!grows(record(hours * HOUR, (second) => 300 + 200 * Math.sin((2 * Math.PI * second) / DAY))))
 })
+
+test('the small workers of a new container go to the kernel before a steady task, also while no shortage is near', () => {
+  const [users, room] = toNode({ web, workers: { history: arriving(100) } }, 1_000)
+  const scores = planOomScores(users, room)
+  const webShare = (1_000 * users[0]!.history.usedBytes) / room.totalBytes
+  assert.ok(scores.get('workers')! > scores.get('web')! + webShare)
+})
