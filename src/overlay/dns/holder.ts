@@ -14,6 +14,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Writable } from 'node:stream'
 import type { HeldSockets } from '../model/steps.ts'
+import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { identify, isAlive, type ProcessIdentity } from '../../shared/base/process-identity.ts'
 import { guardSpawn } from '../../shared/base/program.ts'
@@ -50,9 +51,13 @@ export class SocketHolder {
    * `drop` for unknown names.
    */
   async adopt(): Promise<ReadonlyMap<string, HeldSockets>> {
-    const holder = this.#storedIdentity()
-    if (holder === undefined || !isAlive(holder)) return new Map()
-    this.#holder = holder
+    // An unreadable file costs only the waiting queries and an idle process, so it must not stop the node's start.
+    bestEffortSync('find the DNS sockets of an earlier daemon', () => {
+      const stored = this.#storedIdentity()
+      if (stored !== undefined && isAlive(stored)) this.#holder = stored
+    })
+    const holder = this.#holder
+    if (holder === undefined) return new Map()
     try {
       const [held] = (await this.#o.kernel.run([{ do: 'holder.adopt', holder }])) as [readonly HeldSockets[]]
       for (const { name } of held) this.#names.add(name)
