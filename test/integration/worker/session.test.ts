@@ -25,7 +25,13 @@ test(
     await using agent = await TestAgent.start(group, 'w1')
     const node = await group.node('w1', (value) => value?.status?.state === NodeState.READY)
     assert.equal(node?.description?.hostname, 'w1')
-    assert.deepEqual(node.status, { state: NodeState.READY, message: '', address: '127.0.0.1', restartGraceMs: 0 })
+    assert.deepEqual(node.status, {
+      state: NodeState.READY,
+      message: '',
+      address: '127.0.0.1',
+      restartGraceMs: 0,
+      conditions: undefined,
+    })
 
     await group.addTask({ id: 't1', nodeId: 'w1' })
     const task = await group.task('t1', (value) => value?.status?.state === TaskState.RUNNING)
@@ -134,6 +140,7 @@ test('only a node that announces its restart stays ready during it, under any le
     message: 'restarting',
     address: '127.0.0.1',
     restartGraceMs: 30_000,
+    conditions: undefined,
   })
   // Both nodes are silent for longer than either leader waits for a node that vanished without notice.
   await second[Symbol.asyncDispose]()
@@ -145,7 +152,13 @@ test('only a node that announces its restart stays ready during it, under any le
   assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)
   await using again = await TestAgent.start(group, 'w1', { managers: [2] })
   const back = await group.node(again.nodeId, (node) => node?.status?.state === NodeState.READY)
-  assert.deepEqual(back?.status, { state: NodeState.READY, message: '', address: '127.0.0.1', restartGraceMs: 0 })
+  assert.deepEqual(back?.status, {
+    state: NodeState.READY,
+    message: '',
+    address: '127.0.0.1',
+    restartGraceMs: 0,
+    conditions: undefined,
+  })
 })
 
 test(
