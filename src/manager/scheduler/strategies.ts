@@ -102,9 +102,21 @@ const MORE_THAN_TASKS_OF_A_NODE = 2 ** 24
 /** Swarm's order: the fewest tasks of this service, then the fewest tasks of all services. */
 export const spread: Strategy = (node, tasksOfService) => tasksOfService * MORE_THAN_TASKS_OF_A_NODE + node.activeTasks
 
-/** Packs tasks on the fullest node by CPU and memory together, so that other nodes become empty. */
-export const pack: Strategy = (node, tasksOfService, service) =>
-  penaliseShortage(node, service) + fullestFirst(node, tasksOfService, service)
+/** A node's size class is the nearest power of two of its memory. */
+const SIZE_CLASSES = 64
+/** More than any result of `fullestFirst` for a node on which the task fits. */
+const SIZE_CLASS_WEIGHT = 3
+
+/**
+ * Packs tasks on the fullest node by CPU and memory together, so that other nodes become empty. Tasks without a
+ * reservation fill the largest nodes first. That needs fewer nodes, and their spikes share a larger margin.
+ */
+export const pack: Strategy = (node, tasksOfService, service) => {
+  const rank = fullestFirst(node, tasksOfService, service)
+  const fits = rank < TIER
+  const smallness = fits && !service.hasReservation ? SIZE_CLASSES - Math.round(Math.log2(node.totalMemory + 1)) : 0
+  return penaliseShortage(node, service) + smallness * SIZE_CLASS_WEIGHT + rank
+}
 
 /** A service first gets tasks on this many nodes before they are packed, so that it survives the loss of two nodes. */
 const AVAILABILITY_NODES = 3

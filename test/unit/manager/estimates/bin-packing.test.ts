@@ -253,3 +253,9 @@ test("tasks that use their host's address or files stay, while another one moves
     ['n1', 'n1', 'n2'],
   )
 })
+
+test('pack fills a large node before small ones', async () => {
+  const cluster = await start([1_000, 1_000, 4_000], { spec: { schedulerStrategy: 'pack' } })
+  await deploy(cluster, { web: 200 }, replicas(8))
+  assert.deepEqual(new Set(cluster.homes('web')), new Set(['n3']))
+})
