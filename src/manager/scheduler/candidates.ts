@@ -194,9 +194,10 @@ export class Candidates {
     return best === undefined ? undefined : this.#table.at(best)
   }
 
-  #factsOf(service: ServiceSize): ServiceFacts {
-    const nodesInUse = this.#table.nodesInUse(service.id)
-    return { ...this.#facts, replicas: service.replicas, nodesInUse, ...service.own }
+  #factsOf({ id, replicas, own = this.#facts }: ServiceSize): ServiceFacts {
+    const { hasReservation, hasVolumes } = this.#facts
+    const nodesInUse = this.#table.nodesInUse(id)
+    return { footprint: own.footprint, hasReservation, hasVolumes, replicas, nodesInUse, maxTasks: own.maxTasks }
   }
 
   /**
@@ -204,10 +205,7 @@ export class Candidates {
    * number: see `Strategy`.
    */
   #usedWins(used: number, unused: number): boolean {
-    const facts: ServiceFacts = {
-      ...this.#facts,
-      nodesInUse: this.#table.nodesInUse(this.#options.requirement.serviceId),
-    }
+    const facts = this.#factsOf({ id: this.#options.requirement.serviceId, replicas: this.#options.replicas })
     return this.#verdicts.ranksBefore(used, this.#scoreOf(used, facts), unused, this.#scoreOf(unused, facts))
   }
 

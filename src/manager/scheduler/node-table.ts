@@ -29,10 +29,10 @@ export class NodeEntry implements NodeLoad, NodeRoom {
   /** What no task has reserved. */
   freeCpu = 0
   freeMemory = 0
-  /** The sums of the footprints of its tasks. */
-  tasksCpu = 0
-  tasksPeakMemory = 0
-  tasksCurrentMemory = 0
+  /** What remains beside the footprints of its tasks, and beside `otherMemory`. */
+  cpuHeadroom = 0
+  memoryHeadroom = 0
+  availableMemory = 0
   /** Used by plain containers and by the host's programs. */
   otherMemory = 0
   activeTasks = 0
@@ -52,16 +52,11 @@ export class NodeEntry implements NodeLoad, NodeRoom {
     this.node = node
   }
 
-  get cpuHeadroom(): number {
-    return this.totalCpu - this.tasksCpu
-  }
-
-  get memoryHeadroom(): number {
-    return this.totalMemory - this.otherMemory - this.tasksPeakMemory
-  }
-
-  get availableMemory(): number {
-    return this.totalMemory - this.otherMemory - this.tasksCurrentMemory
+  /** Takes nanocores and bytes. Both can be negative. */
+  addRoom(cpu: number, memory: number): void {
+    this.cpuHeadroom += cpu
+    this.memoryHeadroom += memory
+    this.availableMemory += memory
   }
 }
 
@@ -174,8 +169,10 @@ export class NodeTable {
     this.#setReady(entry, takesTasks(node))
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
+    entry.addRoom(-entry.totalCpu, -entry.totalMemory)
     entry.totalCpu = resources?.nanoCpus ?? 0
     entry.totalMemory = memoryForTasks(node)
+    entry.addRoom(entry.totalCpu, entry.totalMemory)
     this.totalCpu += entry.totalCpu
     this.totalMemory += entry.totalMemory
     entry.freeCpu = entry.totalCpu - reservedCpu
@@ -207,6 +204,7 @@ export class NodeTable {
 
   /** Applies what a sample says about the node itself. */
   setSample(entry: NodeEntry, { otherMemoryBytes, diskFreeBytes, diskTotalBytes }: NodeSample): void {
+    entry.addRoom(0, entry.otherMemory - otherMemoryBytes)
     entry.otherMemory = otherMemoryBytes
     entry.isDiskFilling = diskFreeBytes < Math.min(diskTotalBytes * FILLING_DISK_SHARE, AMPLE_DISK_BYTES)
     this.#touch(entry)
@@ -244,9 +242,9 @@ export class NodeTable {
     if (entry === undefined) return
     entry.freeCpu -= sign * requirement.cpu
     entry.freeMemory -= sign * requirement.memory
-    entry.tasksCpu += sign * footprint.cpu
-    entry.tasksPeakMemory += sign * footprint.peakMemory
-    entry.tasksCurrentMemory += sign * footprint.currentMemory
+    entry.cpuHeadroom -= sign * footprint.cpu
+    entry.memoryHeadroom -= sign * footprint.peakMemory
+    entry.availableMemory -= sign * footprint.currentMemory
     if (requirement.hostPorts.length > 0) countPorts(entry, requirement.hostPorts, sign)
     if (generic.length > 0) {
       entry.genericHeld ??= new Map()
