@@ -20,7 +20,10 @@ export interface UsageReport {
   readonly sample?: NodeSample | undefined;
 }
 
-/** What a node and its tasks use. Memory is what the kernel cannot drop: anonymous, shared, swapped and kernel memory. */
+/**
+ * What a node and its tasks use. Memory is what the kernel cannot drop: anonymous, shared and kernel memory.
+ * Peaks also include swap.
+ */
 export interface NodeSample {
   readonly tasks: readonly TaskSample[];
   /**

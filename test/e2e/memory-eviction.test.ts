@@ -42,7 +42,8 @@ before(async () => {
     start('web', holding(130)),
     start('slow', leaking(0.7)),
     start('fast', leaking(0.01)),
-    start('uploads', leaking(0.2), '--mount=source=uploads,target=/data'),
+    // The kernel spares a task with data until the node has seen it grow, so this leak must outlast a few readings.
+    start('uploads', leaking(1), '--mount=source=uploads,target=/data'),
     start('offline', leaking(0.1)),
   ])
   await delay(SETTLE_MS)

@@ -161,7 +161,8 @@ export class MemoryWatch {
     this.#endedPeaks.clear()
     const running = [...this.#watched.values()].flatMap((watched) => {
       const { task } = watched.container.facts
-      const memory = { memoryBytes: watched.history.usedBytes, peakMemoryBytes: watched.takePeak() }
+      // Pages that were swapped out long ago are no pressure. The peak includes them, because another node may have no swap.
+      const memory = { memoryBytes: watched.residentBytes, peakMemoryBytes: watched.takePeak() }
       return task ? [[task.taskId, memory] as const] : []
     })
     return new Map([...ended, ...running])
@@ -222,11 +223,12 @@ export class MemoryWatch {
       if (this.#rankedAtMs - atMs > EVICTION_REMEMBERED_MS) this.#evictions.delete(serviceId)
     // The kernel kills single processes. The rest of such a task would keep its memory, or start new workers.
     for (const watched of this.#watched.values())
-      if (this.#hasLostToKernel(watched)) this.#evict(this.#findRank(watched))
+      if (this.#hasLostToKernel(watched)) this.#evict(this.#findRank(watched), room)
     // Read the room again: a container that has exited meanwhile no longer ranks first, but has freed its memory.
     if (this.#mayEvict && isOomImminent(room) && this.#nowMs() >= this.#waitUntilMs)
-      this.#evict(chooseVictim(this.#listUsers(), this.#readRoom()))
-    for (const [id, score] of planOomScores(this.#listUsers(), room)) this.#watched.get(id)?.setScore(score)
+      this.#evict(chooseVictim(this.#listUsers(), this.#readRoom()), room)
+    for (const [id, score] of planOomScores(this.#listUsers(), room))
+      this.#watched.get(id)?.setScore(score, room.totalBytes)
   }
 
   /** Returns true if the kernel has followed the scores, and has killed a process of a container that may be evicted. */
@@ -247,14 +249,14 @@ export class MemoryWatch {
     return rankVictims(users).find(({ user }) => user.id === id)
   }
 
-  #evict(victim: Victim | undefined): void {
+  #evict(victim: Victim | undefined, room: MemoryRoom): void {
     const watched = victim && this.#watched.get(victim.user.id)
     if (watched === undefined) return
     this.#kill(watched.container)
     this.#waitUntilMs = this.#nowMs() + EXIT_TIMEOUT_MS
     this.#noteEviction(watched, victim)
     // If memory runs out before it has exited, the kernel must not choose another container.
-    watched.setScore(EXPENDABLE_SCORE)
+    watched.setScore(EXPENDABLE_SCORE, room.totalBytes)
     this.#context.records.note(watched.container.record)
   }
 

@@ -2,11 +2,14 @@
 import { writeFileSync } from 'node:fs'
 import { countOomKills, outOfMemoryCause, readHeldMemory, readMemoryPeak } from '../../runtime/container/index.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
+import { readKernelFile } from '../../shared/base/read-state.ts'
 import type { HeldMemory } from '../../shared/base/resource-counters.ts'
 import {
   addReading,
+  dependsOnProcessSize,
   EXPENDABLE_SCORE,
   SUSPECT_SCORE,
+  toProcessScore,
   type MemoryHistory,
   type MemoryUser,
 } from '../../shared/eviction/index.ts'
@@ -15,6 +18,8 @@ import { cgroupOf, type EngineContext } from '../context.ts'
 
 /** Writing a score blocks this thread. Further processes of a container keep the score that they have inherited. */
 const MAX_SCORED_PROCESSES = 2_000
+/** Scores that depend on sizes are written again when a container's use has changed by this share of the memory. */
+const RESCORE_SHARE = 0.01
 /** A container that exits this soon after an OOM kill has exited because of it. */
 const KILL_EFFECT_MS = 5_000
 /** A leak that is not evicted looks steady while the kernel kills its workers. It stays the suspect this long after a kill. */
@@ -40,20 +45,31 @@ export function toMemoryUser(container: Container, history: MemoryHistory): Memo
   }
 }
 
+/** Returns the size of a process as the OOM killer counts it; 0 if it has exited. */
+function readProcessBytes(pid: number): number {
+  const sizes = (readKernelFile(`/proc/${pid}/status`) ?? '').matchAll(/^Vm(?:RSS|Swap|PTE):\s+(\d+) kB$/gm)
+  return [...sizes].reduce((sum, [, kibibytes]) => sum + Number(kibibytes) * 1_024, 0)
+}
+
 export class WatchedContainer {
   readonly container: Container
   history: MemoryHistory
   /** The highest reading since `takePeak`, in bytes. */
   peakBytes = 0
+  /** The newest reading without swap, in bytes. */
+  residentBytes: number
   readonly #context: EngineContext
   readonly #cgroup: string
   #readAtMs: number
   #oomKills: number
   #killedAtMs = -Infinity
+  /** Its use when the scores were last written. */
+  #scoredBytes = 0
 
   constructor(context: EngineContext, container: Container, history: MemoryHistory) {
     this.container = container
     this.history = history
+    this.residentBytes = history.usedBytes
     this.#context = context
     this.#cgroup = cgroupOf(context, container)
     this.#readAtMs = context.options.clock.monotonicMs()
@@ -69,6 +85,7 @@ export class WatchedContainer {
   add({ residentBytes, swappedBytes }: HeldMemory): void {
     const nowMs = this.#context.options.clock.monotonicMs()
     this.history = addReading(this.history, nowMs - this.#readAtMs, residentBytes + swappedBytes)
+    this.residentBytes = residentBytes
     this.#readAtMs = nowMs
     this.peakBytes = Math.max(this.peakBytes, this.history.usedBytes)
   }
@@ -101,16 +118,24 @@ export class WatchedContainer {
     return nowMs - this.#killedAtMs < KILL_EFFECT_MS
   }
 
-  /** Sets the `oom_score_adj` of its processes, unless the user has chosen one. */
-  setScore(score: number): void {
+  /**
+   * Sets the `oom_score_adj` of its processes, unless the user has chosen one.
+   * @param totalBytes the memory for all containers
+   */
+  setScore(score: number, totalBytes: number): void {
     const { container } = this
-    if (container.facts.hostConfig.OomScoreAdj !== 0 || container.oomScoreAdj === score) return
+    if (container.facts.hostConfig.OomScoreAdj !== 0) return
+    const needsSizes = dependsOnProcessSize(score)
+    const isOutdated = needsSizes && Math.abs(this.history.usedBytes - this.#scoredBytes) > totalBytes * RESCORE_SHARE
+    if (container.oomScoreAdj === score && !isOutdated) return
     const isStillKilled = this.#context.options.clock.monotonicMs() - this.#killedAtMs < STAYS_SUSPECT_MS
     if (isStillKilled && container.oomScoreAdj === SUSPECT_SCORE && score < SUSPECT_SCORE) return
     for (const pid of this.#context.cgroups.processes(this.#cgroup).slice(0, MAX_SCORED_PROCESSES)) {
+      const adjustment = needsSizes ? toProcessScore(score, readProcessBytes(pid) / totalBytes) : score
       // The process may have exited, or essaimd may not be allowed to lower its score, as in LXC.
-      unlessErrno(['ENOENT', 'ESRCH', 'EACCES'], () => writeFileSync(`/proc/${pid}/oom_score_adj`, String(score)))
+      unlessErrno(['ENOENT', 'ESRCH', 'EACCES'], () => writeFileSync(`/proc/${pid}/oom_score_adj`, String(adjustment)))
     }
     container.oomScoreAdj = score
+    this.#scoredBytes = this.history.usedBytes
   }
 }

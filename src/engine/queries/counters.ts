@@ -35,7 +35,7 @@ export async function readUsage(context: EngineContext, memory: MemoryWatch): Pr
     memory.add(container, held)
     hostBytes -= held.residentBytes
     if (counters) containers.set(task.taskId, counters)
-    if (task === undefined && temporary !== true) plainBytes += held.residentBytes + held.swappedBytes
+    if (task === undefined && temporary !== true) plainBytes += held.residentBytes
   }
   const otherMemoryBytes = plainBytes + Math.max(0, hostBytes - (options.reservedMemoryBytes ?? 0))
   return { containers, taskMemory: memory.takeTaskMemory(), otherMemoryBytes }

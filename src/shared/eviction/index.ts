@@ -5,7 +5,14 @@
  * container at a time, and measure again when it has exited.
  */
 export { addReading, adoptHistory, findSteadyGrowth, NEW_HISTORY, type MemoryHistory } from './history.ts'
-export { planOomScores, planStartScore, SUSPECT_SCORE, EXPENDABLE_SCORE } from './oom-scores.ts'
+export {
+  dependsOnProcessSize,
+  toProcessScore,
+  planOomScores,
+  planStartScore,
+  SUSPECT_SCORE,
+  EXPENDABLE_SCORE,
+} from './oom-scores.ts'
 export {
   chooseVictim,
   hasData,

@@ -4,7 +4,7 @@
  * The kernel kills the process with the highest sum of its `oom_score_adj` and its share of the memory in thousandths.
  * No adjustment is negative: that would need CAP_SYS_RESOURCE, and would protect containers better than sshd.
  */
-import { computeBaseline, computeRecentRise } from './history.ts'
+import { computeBaseline, computeRecentRise, SIGNIFICANT_BYTES, type MemoryHistory } from './history.ts'
 import { hasData, isOomImminent, rankVictims, type MemoryRoom, type MemoryUser } from './victims.ts'
 
 export const EXPENDABLE_SCORE = 1_000
@@ -12,11 +12,10 @@ export const EXPENDABLE_SCORE = 1_000
 export const SUSPECT_SCORE = 950
 /** All memory of a new container is growth. So each of its processes goes before those of a steady container. */
 const ARRIVING_SCORE = 750
-/** The container's own share is subtracted, so that the kernel compares growth since the last reading, not size. */
-const STATELESS_SCORE = 700
+/** A stateless container that has risen in the last minute. */
+const RISING_SCORE = 725
+const STEADY_SCORE = 700
 const PROTECTED_SCORE = 0
-/** Scores are rounded down to this, because each change is written to every process. */
-const SCORE_STEP = 10
 
 /** Returns the `oom_score_adj` of a container that has not been measured yet. */
 export function planStartScore(user: MemoryUser): number {
@@ -24,7 +23,7 @@ export function planStartScore(user: MemoryUser): number {
   return hasData(user) || user.reservedBytes > 0 ? PROTECTED_SCORE : SUSPECT_SCORE
 }
 
-/** Returns the `oom_score_adj` for the processes of each container, by id. */
+/** Returns the score of each container, by id. See `toProcessScore`. */
 export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): ReadonlyMap<string, number> {
   const suspect = findSuspect(users, room)
   const toScore = (user: MemoryUser): number => {
@@ -33,17 +32,32 @@ export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): R
     if (user === suspect) return SUSPECT_SCORE
     if (hasData(user) || usedBytes < user.reservedBytes) return PROTECTED_SCORE
     if (user.history.arrival !== undefined) return ARRIVING_SCORE
-    const score = STATELESS_SCORE - (1_000 * usedBytes) / room.totalBytes
-    return Math.max(PROTECTED_SCORE, Math.floor(score / SCORE_STEP) * SCORE_STEP)
+    return computeNewGrowth(user.history) < SIGNIFICANT_BYTES ? STEADY_SCORE : RISING_SCORE
   }
   return new Map(users.map((user) => [user.id, toScore(user)]))
+}
+
+export const dependsOnProcessSize = (score: number): boolean => score === STEADY_SCORE || score === RISING_SCORE
+
+/**
+ * Returns the `oom_score_adj` for one process of a container. In a settled, stateless container it cancels the size of
+ * the process. The kernel then compares growth, whether a container has one large process or many small ones.
+ *
+ * @param share of the process in the memory for containers, from 0 to 1
+ */
+export function toProcessScore(score: number, share: number): number {
+  return dependsOnProcessSize(score) ? Math.max(PROTECTED_SCORE, Math.floor(score - 1_000 * share)) : score
+}
+
+/** Returns the bytes above the baseline that are less than a minute old. */
+function computeNewGrowth(history: MemoryHistory): number {
+  return Math.min(computeRecentRise(history), Math.max(0, history.usedBytes - computeBaseline(history)))
 }
 
 /** Returns the next victim, if its culprit is about to fill the node. Old growth says nothing about who will burst next. */
 function findSuspect(users: readonly MemoryUser[], room: MemoryRoom): MemoryUser | undefined {
   const next = rankVictims(users).find(({ user }) => user.kind !== 'expendable')
   if (next === undefined) return undefined
-  const { history } = next.culprit
-  const riseBytes = Math.min(computeRecentRise(history), Math.max(0, history.usedBytes - computeBaseline(history)))
+  const riseBytes = computeNewGrowth(next.culprit.history)
   return isOomImminent({ ...room, freeBytes: room.freeBytes / 2 - riseBytes }) ? next.user : undefined
 }

@@ -135,8 +135,10 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
     // While its node is silent, a task only seems to keep running.
     const isReported = facts.nodes.get(current.nodeId)?.status?.state === NodeState.READY
     if (isReported && toState(current) === TaskState.RUNNING && facts.nowMs - toChangedMs(current) > stableMs) continue
+    const text =
+      findTaskCause(ends[0]?.status)?.code === 'evicted' ? 'keeps losing its tasks' : 'crashes again and again'
     // The store keeps only the last tasks, so it does not know when the loop began.
-    return { kind: 'crash-loop', critical: true, text: 'crashes again and again', task: ends[0], sinceMs: 0 }
+    return { kind: 'crash-loop', critical: true, text, task: ends[0], sinceMs: 0 }
   }
   return undefined
 }

@@ -7,6 +7,7 @@ import {
   findSteadyGrowth,
   NEW_HISTORY,
   planOomScores,
+  toProcessScore,
   type MemoryHistory,
   type MemoryUser,
 } from '../../../../src/shared/eviction/index.ts'
@@ -45,6 +46,10 @@ function toNode(named: Users, freeMib = 1) {
   const totalBytes = users.reduce((sum, { history }) => sum + history.usedBytes, freeBytes)
   return [users, { totalBytes, freeBytes }] as const
 }
+
+/** Returns the figure by which the kernel ranks a process that has this share of the memory. */
+const toBadness = (score: number | undefined, share: number): number =>
+  toProcessScore(Number(score), share) + 1_000 * share
 
 const db = { kind: 'database', history: steady(500) } as const
 const web = { history: steady(300) }
@@ -124,7 +129,7 @@ test('a leak of any speed loses against steady tasks, also if the kernel chooses
       assert.equal(chooseVictim(users, room)?.user.id, 'leak')
       const scores = planOomScores(users, room)
       for (const [id, { history }] of named)
-        assert.ok(Number(scores.get(id)) + (1_000 * history.usedBytes) / room.totalBytes < Number(scores.get('leak')))
+        assert.ok(toBadness(scores.get(id), history.usedBytes / room.totalBytes) < Number(scores.get('leak')))
     }),
   )
 })
@@ -148,6 +153,19 @@ test('a leak counts as steady growth, unlike a warm-up, a daily cycle, or a leak
 test('the small workers of a new container go to the kernel before a steady task, also while no shortage is near', () => {
   const [users, room] = toNode({ web, workers: { history: arriving(100) } }, 1_000)
   const scores = planOomScores(users, room)
-  const webShare = (1_000 * users[0]!.history.usedBytes) / room.totalBytes
-  assert.ok(scores.get('workers')! > scores.get('web')! + webShare)
+  const webShare = users[0]!.history.usedBytes / room.totalBytes
+  assert.ok(scores.get('workers')! > toBadness(scores.get('web'), webShare))
+})
+
+test('the workers of a leak go to the kernel before one large process, wherever the last reading has caught the leak', () => {
+  const mib = (max: number) => fc.integer({ min: 5, max })
+  fc.assert(
+    fc.property(mib(500), mib(500), mib(2_000), (baselineMib, grownMib, freeMib) => {
+      const workers = { history: rising(baselineMib, baselineMib + grownMib, 1) }
+      const [users, room] = toNode({ db, web, workers }, freeMib)
+      const scores = planOomScores(users, room)
+      const worker = toBadness(scores.get('workers'), MIB / room.totalBytes)
+      assert.ok(worker > toBadness(scores.get('web'), web.history.usedBytes / room.totalBytes))
+    }),
+  )
 })
