@@ -20,6 +20,7 @@ export type AppImage =
   | 'django'
   | 'nginx'
   | 'php'
+  | 'rails'
   | 'etcd'
   | 'redis'
   | 'prometheus'
