@@ -29,6 +29,7 @@ import type {
   TaskState,
   Volume,
 } from '../../../proto/gen/objects.ts'
+import type { TransactionLimits } from './limits.ts'
 
 export interface ObjectKinds {
   readonly cluster: Cluster
@@ -148,7 +149,7 @@ export interface Store {
    * Returning a promise from the callback is a type error. An object that was changed in the same entry has a
    * provisional version: read it again after `update` has resolved.
    */
-  update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal): Promise<T>
+  update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal, limits?: TransactionLimits): Promise<T>
   /** Runs the callback on the committed state and discards its changes. It sees them, and nobody else does. */
   draft<T>(write: (view: WriteView) => NotPromise<T>): T
   /** Runs `read` and opens a watch at the same index. */

@@ -27,7 +27,7 @@
  */
 export type * from './contract.ts'
 export { batch } from './batch.ts'
-export { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from './limits.ts'
+export { LARGE_TRANSACTION, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from './limits.ts'
 export { framed, unframed } from './frames.ts'
 export { objectsIn } from './restore.ts'
 export { createStore } from './store.ts'

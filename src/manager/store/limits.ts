@@ -12,6 +12,19 @@ export const MAX_TRANSACTION_CHANGES = 200
  */
 export const MAX_TRANSACTION_BYTES = 1024 * 1024
 
+export interface TransactionLimits {
+  readonly changes: number
+  readonly bytes: number
+}
+
+export const DEFAULT_TRANSACTION: TransactionLimits = { changes: MAX_TRANSACTION_CHANGES, bytes: MAX_TRANSACTION_BYTES }
+
+/**
+ * For a rare change that must be atomic, such as a release with all its configs. Together with the transactions that share
+ * its entry, it stays below the 8 MiB that Raft accepts.
+ */
+export const LARGE_TRANSACTION: TransactionLimits = { changes: 2_000, bytes: 6 * 1024 * 1024 }
+
 /**
  * Limit of waiting transactions. Further ones fail with `store-busy`. An entry holds 200 changes and takes about 2 ms,
  * so the queue empties in under a second if transactions can be grouped. If none can, it takes more than a minute.

@@ -14,6 +14,8 @@ import {
   MAX_TRANSACTION_BYTES,
   MAX_TRANSACTION_CHANGES,
   MAX_WAITING_TRANSACTIONS,
+  DEFAULT_TRANSACTION,
+  type TransactionLimits,
 } from './limits.ts'
 import { difference, loadSnapshot } from './restore.ts'
 import { OpenSnapshot } from './snapshot.ts'
@@ -29,6 +31,7 @@ export interface StoreComponents {
 interface Waiting {
   write(view: WriteView): unknown
   readonly signal: AbortSignal | undefined
+  readonly limits: TransactionLimits
   resolve(result: unknown): void
   reject(error: unknown): void
 }
@@ -65,13 +68,13 @@ class MemoryStore implements Store {
     return read(this.#tables)
   }
 
-  update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal): Promise<T> {
+  update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal, limits = DEFAULT_TRANSACTION): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       if (this.#queue.length >= MAX_WAITING_TRANSACTIONS) {
         reject(resourceExhausted('store-busy', 'too many changes wait to be written', { retryable: true }))
         return
       }
-      this.#queue.push({ write, signal, resolve: (result) => resolve(result as T), reject })
+      this.#queue.push({ write, signal, limits, resolve: (result) => resolve(result as T), reject })
       if (this.#pumping) return
       this.#pumping = true
       // Never runs inside the caller, which may itself be in a transaction or a commit listener.
@@ -210,7 +213,7 @@ class Batch {
     return this.#overlay.nextVersion
   }
 
-  /** Each transaction is limited, so an entry stays below twice the limits. */
+  /** An entry exceeds these limits by at most one transaction. */
   get isFull(): boolean {
     return this.#changes >= MAX_TRANSACTION_CHANGES || this.#bytes >= MAX_TRANSACTION_BYTES
   }
@@ -223,7 +226,7 @@ class Batch {
     try {
       const result = waiting.write(this.#overlay)
       if (result instanceof Promise) throw new TypeError('a store transaction returned a promise')
-      this.#encode(this.#overlay.touched())
+      this.#encode(this.#overlay.touched(), waiting.limits)
       this.#overlay.keep()
       this.ran.push({ waiting, result })
     } catch (error) {
@@ -247,12 +250,12 @@ class Batch {
     return actions.length === 0 ? undefined : this.#actions.transaction(this.#overlay.cluster(), actions)
   }
 
-  #encode(changed: readonly Pending[]): void {
-    if (changed.length > MAX_TRANSACTION_CHANGES) throw tooLarge('changes', changed.length, MAX_TRANSACTION_CHANGES)
+  #encode(changed: readonly Pending[], limits: TransactionLimits): void {
+    if (changed.length > limits.changes) throw tooLarge('changes', changed.length, limits.changes)
     const before = this.#actions.length
     for (const pending of changed) pending.encoded = this.#encodeOne(pending)
     const bytes = this.#actions.length - before
-    if (bytes > MAX_TRANSACTION_BYTES) throw tooLarge('bytes', bytes, MAX_TRANSACTION_BYTES)
+    if (bytes > limits.bytes) throw tooLarge('bytes', bytes, limits.bytes)
     this.#changes += changed.length
     this.#bytes += bytes
   }

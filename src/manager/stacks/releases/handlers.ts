@@ -9,7 +9,6 @@ import { readDate } from '../../../shared/base/dates.ts'
 import {
   conflict,
   failedPrecondition,
-  hasCode,
   invalidArgument,
   notFound,
   permissionDenied,
@@ -19,7 +18,7 @@ import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import { containIfNew } from '../../stack-settings.ts'
-import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { goBack, stopWaiting } from './ending.ts'
@@ -215,37 +214,16 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
   }
-  const preparations = planned.preparations.map((prepare) => (view: WriteView) => prepare(actorOf(writerOf(view))))
-  return await commitTogether(store, preparations, (view) => {
+  const write = (view: WriteView): number => {
+    for (const prepare of planned.preparations) prepare(actorOf(writerOf(view)))
     // Another stack may have started a release since the plan.
     const checkRoutes = watchRoutes(writerOf(view))
     const number = start(parts, view, planned, { ...request, deployerId: deployerOf(call) })
     checkRoutes()
     return number
-  })
-}
-
-/**
- * Stores a release with its preparations in one transaction, so that a refusal changes nothing. Large configs do not fit.
- * They are committed first, after a rehearsal, and stay if a concurrent change then refuses the release.
- */
-async function commitTogether(
-  store: Store,
-  preparations: readonly ((view: WriteView) => void)[],
-  begin: (view: WriteView) => number,
-): Promise<number> {
-  const writeAll = (view: WriteView): number => {
-    for (const prepare of preparations) prepare(view)
-    return begin(view)
   }
-  try {
-    return await store.update(writeAll)
-  } catch (error) {
-    if (!hasCode(error, 'transaction-too-large')) throw error
-  }
-  store.draft(writeAll)
-  for (const prepare of preparations) await store.update(prepare)
-  return await store.update(begin)
+  // In one transaction, so that a refusal changes nothing.
+  return await store.update(write, undefined, LARGE_TRANSACTION)
 }
 
 /** A release that is only being watched does not hold up the next one. */

@@ -54,9 +54,18 @@ test('of two releases at the same moment, the refused one has created nothing', 
   assert.deepEqual([scene.names('secret'), scene.names('network')], [['shop_first'], ['shop_first']])
 })
 
-test('the configs of a release may be larger than one transaction', async () => {
+test('of two concurrent releases with 3 MB of configs, the refused one leaves nothing', async () => {
   const scene = await ReleaseScene.start()
-  const configs = { a: 'a'.repeat(600_000), b: 'b'.repeat(600_000) }
-  const { State } = await scene.deploy({ services: { web: { config: 'a' }, api: { config: 'b' } }, configs })
-  assert.equal(State, 'complete')
+  const toStack = (prefix: string) => {
+    const names = [1, 2, 3].map((number) => `${prefix}${number}`)
+    return {
+      services: Object.fromEntries(names.map((config) => [config, { config }])),
+      configs: Object.fromEntries(names.map((name) => [name, name.repeat(500_000)])),
+    }
+  }
+  const results = await Promise.allSettled([scene.begin(toStack('a')), scene.begin(toStack('b'))])
+  const [started, ...others] = results.filter((result) => result.status === 'fulfilled')
+  assert.deepEqual(others, [])
+  assert.equal([...scene.view.list('config')].length, 3)
+  assert.equal((await scene.end(started!.value)).State, 'complete')
 })
