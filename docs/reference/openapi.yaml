@@ -5160,6 +5160,10 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/ReleaseQuestion"
+        Token:
+          description: Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no
+            further consent.
+          type: string
       required:
         - Digest
         - Changes
@@ -5190,13 +5194,14 @@ components:
       properties:
         ID:
           type: string
+          description: "Its kind and its object, for programs. It accepts nothing: see `Token`."
         Text:
           type: string
           description: Says what would happen, and why that may be wrong.
       required:
         - ID
         - Text
-      description: Something that the release does only if the user insists, such as starting an older database on newer files.
+      description: A risk that needs the user's consent, such as starting an older database on newer files.
     ReleaseService:
       type: object
       properties:
@@ -5478,8 +5483,8 @@ components:
       type: object
       properties:
         Confirmed:
-          description: The `ID` of each of the plan's `Questions` to which the user has said yes. A release with an open one is
-            refused.
+          description: The plan's `Token`, if the user accepts its risks. `local-variables` accepts that one risk, and
+            `upgrade-database` starts an upgrade.
           type: array
           items:
             type: string
@@ -5563,6 +5568,12 @@ components:
             build.
           type: integer
           format: int64
+        Questions:
+          description: The risks that the client has found in the Compose files. The plan lists them with its own.
+          maxItems: 1000
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseQuestion"
         RollbackTo:
           type: integer
           description: The number of a release, or 0 for the newest complete one that differs from what runs.

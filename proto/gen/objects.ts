@@ -1024,7 +1024,11 @@ export interface Release {
   readonly points: readonly ReleasePoint[];
   /** Only for a rollback with data: the points to which the volumes return, and the id of that operation. */
   readonly restored: readonly RestorePoint[];
-  readonly restoreId?: string | undefined;
+  readonly restoreId?:
+    | string
+    | undefined;
+  /** The digests of the risks that its token has accepted. */
+  readonly acceptedRisks: readonly string[];
 }
 
 /** The data of one volume before a release. It is open while it has neither `point` nor `failure`. */
@@ -8138,6 +8142,7 @@ function createBaseRelease(): Release {
     points: [],
     restored: [],
     restoreId: undefined,
+    acceptedRisks: [],
   };
 }
 
@@ -8220,6 +8225,9 @@ export const Release = {
     }
     if (message.restoreId !== undefined) {
       writer.uint32(586).string(message.restoreId);
+    }
+    for (const v of message.acceptedRisks) {
+      writer.uint32(1282).string(v!);
     }
     return writer;
   },
@@ -8413,6 +8421,13 @@ export const Release = {
 
           message.restoreId = reader.string();
           continue;
+        case 160:
+          if (tag !== 1282) {
+            break;
+          }
+
+          message.acceptedRisks.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8453,6 +8468,7 @@ export const Release = {
     message.points = object.points?.map((e) => ReleasePoint.fromPartial(e)) || [];
     message.restored = object.restored?.map((e) => RestorePoint.fromPartial(e)) || [];
     message.restoreId = object.restoreId ?? undefined;
+    message.acceptedRisks = object.acceptedRisks?.map((e) => e) || [];
     return message;
   },
 };

@@ -92,7 +92,16 @@ export interface WantedStack {
   readonly variablesJson?: string | undefined;
   readonly projectJson?: string | undefined;
   readonly commitSubject?: string | undefined;
-  readonly commitAuthor?: string | undefined;
+  readonly commitAuthor?:
+    | string
+    | undefined;
+  /** The risks that the client has found in the Compose files. */
+  readonly questions: readonly WantedStack_Question[];
+}
+
+export interface WantedStack_Question {
+  readonly id: string;
+  readonly text: string;
 }
 
 export interface VariablesTarget {
@@ -541,6 +550,7 @@ function createBaseWantedStack(): WantedStack {
     projectJson: undefined,
     commitSubject: undefined,
     commitAuthor: undefined,
+    questions: [],
   };
 }
 
@@ -608,6 +618,9 @@ export const WantedStack = {
     }
     if (message.commitAuthor !== undefined) {
       writer.uint32(906).string(message.commitAuthor);
+    }
+    for (const v of message.questions) {
+      WantedStack_Question.encode(v!, writer.uint32(1282).fork()).ldelim();
     }
     return writer;
   },
@@ -766,6 +779,13 @@ export const WantedStack = {
 
           message.commitAuthor = reader.string();
           continue;
+        case 160:
+          if (tag !== 1282) {
+            break;
+          }
+
+          message.questions.push(WantedStack_Question.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -801,6 +821,63 @@ export const WantedStack = {
     message.projectJson = object.projectJson ?? undefined;
     message.commitSubject = object.commitSubject ?? undefined;
     message.commitAuthor = object.commitAuthor ?? undefined;
+    message.questions = object.questions?.map((e) => WantedStack_Question.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseWantedStack_Question(): WantedStack_Question {
+  return { id: "", text: "" };
+}
+
+export const WantedStack_Question = {
+  encode(message: WantedStack_Question, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.text !== "") {
+      writer.uint32(18).string(message.text);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): WantedStack_Question {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseWantedStack_Question() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.text = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<WantedStack_Question>): WantedStack_Question {
+    return WantedStack_Question.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<WantedStack_Question>): WantedStack_Question {
+    const message = createBaseWantedStack_Question() as any;
+    message.id = object.id ?? "";
+    message.text = object.text ?? "";
     return message;
   },
 };

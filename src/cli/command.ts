@@ -6,6 +6,8 @@ import type { ConfiguredFormat } from './config-file.ts'
 export interface Cli {
   /** Returns the engine client. It is created at the first call, so that `--help` needs no engine. */
   client(): EngineClient
+  /** The command line, without the program's name. */
+  readonly argv: readonly string[]
   readonly env: NodeJS.ProcessEnv
   readonly configDir: string
   /** The endpoint that the command line names with `--host` or `--context`. Empty when it names none. */

@@ -61,6 +61,7 @@ function createCli(globals: GlobalOptions, signal: AbortSignal, words: readonly 
   return {
     client: () => (client ??= withWaitingLines(connect(globals, words), process.stderr)),
     env,
+    argv: process.argv.slice(2),
     configDir: globals.config ?? defaultConfigDir(env),
     context: { ...(host !== undefined && { host }), ...(context !== undefined && { name: context }) },
     // Getters, because Node opens a stream at its first use. A command that reads nothing does not need standard input.

@@ -10,6 +10,7 @@ import { after, before, test } from 'node:test'
 import fc from 'fast-check'
 import type { Release } from '../../src/shared/api-types/releases.ts'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
+import { withConsent } from '../kit/consent.ts'
 import { assertContained } from '../kit/contained.ts'
 import { Project } from '../kit/project.ts'
 import { Terminal } from '../kit/terminal.ts'
@@ -181,7 +182,7 @@ test("staging gets production's data a second time", async () => {
   await run(`essaim stack env set staging DB_PASSWORD=hunter2 SECRET_KEY=other DOMAIN=staging.test
     essaim stack deploy --data-from gallery staging`)
   await sql('DROP TABLE gallery_photo', 'staging')
-  const output = await run('essaim stack deploy --data-from gallery --confirm replace-data:staging staging')
+  const output = await run(withConsent('essaim stack deploy --data-from gallery staging'))
   assert.match(output, /Start staging_db: done[^]*Run staging_migrate: done/)
   const count = 'SELECT count(*) FROM gallery_photo'
   assert.equal(await sql(count, 'staging'), await sql(count))

@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test'
 import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
 import { inTask } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { findToken } from '../kit/consent.ts'
 import { TestUsers } from '../kit/users.ts'
 
 /** Writes each number to one volume and then to the other, in place. */
@@ -99,8 +100,10 @@ test('a new stack starts on both volumes as they were at one moment, also on ano
 test('an existing stack gets fresh data after a question, and keeps its earlier data', async () => {
   const earlier = Number(await inTask(w1, 'staging_db', 'touch /a/own; cat /a/count'))
   const deploy = (flags: string) => users.run('ci', `essaim stack deploy --data-from shop ${flags} staging 2>&1`)
-  await assert.rejects(deploy(''), /staging_a, staging_b would be replaced[^]*replace-data:staging/)
-  assert.match(await deploy('--confirm replace-data:staging'), /Start staging_db: done/)
+  // Version 0.2 took this id.
+  const refusal = await deploy('--confirm replace-data:staging').then((output) => assert.fail(output), String)
+  assert.match(refusal, /staging_a, staging_b would be replaced[^]*is not valid[^]*shop staging --confirm \w+/)
+  assert.match(await deploy(`--confirm ${findToken(refusal)}`), /Start staging_db: done/)
   const read = (script: string) => w1.docker('exec', 'staging_db', 'sh', '-c', script)
   assert.equal(await read('ls /a'), 'count')
   assert.ok(Number(await read('cat /a/count')) > earlier)

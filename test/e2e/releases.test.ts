@@ -177,7 +177,7 @@ test('a label with a closed port needs consent, and changes nothing without it',
   using _label = project.edit('compose.yaml', (text) => text.replace("port: '3000'", "port: '8090'"))
   const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
   assert.equal(status, 1)
-  assert.match(stderr, /port 8090, but its running tasks listen on port 3000.*--confirm closed-port:shop_web/s)
+  assert.match(stderr, /port 8090, but its running tasks listen on port 3000.*essaim stack deploy shop --confirm/s)
   await assertVersionEverywhere(current)
 })
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { withConsent } from '../kit/consent.ts'
 import { volumeWhere } from '../kit/replicated.ts'
 import { TestUsers } from '../kit/users.ts'
 
@@ -55,7 +56,7 @@ test("a worker's volume enters a service that excludes the worker only with an a
   await eventually('the task to say why it waits', async () =>
     (await admin('docker service ps --no-trunc ci_plain')).includes('has data from node w1'),
   )
-  await admin('docker service rm ci_plain; essaim stack deploy --confirm trust-node:ci_home ci')
+  await admin(`docker service rm ci_plain; ${withConsent('essaim stack deploy ci')}`)
   assert.equal(await admin('essaim exec ci_app.1 cat /home/script'), 'planted')
 })
 

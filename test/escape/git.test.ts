@@ -181,7 +181,7 @@ test("a deployer gets no credentials, no inner server, no admin's rights and no 
     assert.equal((await mallory.call('POST /stacks/shop/git', body)).status, 403, JSON.stringify(body))
   assert.equal((await mallory.call('POST /stacks/other/git', { URL })).status, 403)
   await scene.host.api('POST', '/stacks/shop/git', { AdminRights: true })
-  for (const body of [{ URL }, { Files: ['a.yaml'] }, { Redeploy: true, Confirmed: ['trust-deployer:shop_app'] }])
+  for (const body of [{ URL }, { Files: ['a.yaml'] }, { Redeploy: true, Confirmed: ['a'.repeat(24)] }])
     assert.equal((await mallory.call('POST /stacks/shop/git', body)).status, 403, JSON.stringify(body))
   for (const body of [{ Set: { PORT: '02222' } }, { Remove: ['PASSWORD'] }])
     assert.equal((await mallory.call('POST /stacks/shop/variables', body)).status, 403, JSON.stringify(body))

@@ -8,6 +8,7 @@ import { connect } from 'node:tls'
 import { zstdCompressSync } from 'node:zlib'
 import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { findToken, withConsent } from '../kit/consent.ts'
 import { BuiltProject, clientOf, clientOfUser } from '../kit/release-builds.ts'
 import { TestUsers, type ApiAnswer, type TlsFiles, type UserClient } from '../kit/users.ts'
 
@@ -92,12 +93,17 @@ test("a deployer's variables choose no domain, port or image in an admin's relea
     Object.values(await users.try('local', 'essaim stack diff -c ports.yml shop')).join()
   await mallory.ok('POST /stacks/shop/variables', { Set: { PORT: '02222', IMAGE: 'private:1' } })
   await mallory.ok('POST /stacks/shop/variables', { Remove: ['IMAGE'] })
-  const declined = await users.try('local', 'echo n | essaim stack env confirm shop')
+  const deploy = 'essaim stack deploy -c ports.yml shop'
+  const declined = await users.try('local', `echo n | script -qec '${deploy}' /dev/null`)
   assert.equal(declined.status, 1)
-  assert.match(declined.stdout, /^PORT="02222"\nIMAGE was removed\n/)
-  assert.match(await diff(), /user mallory has changed these variables of the stack: PORT, IMAGE/)
-  await users.run('local', 'echo y | essaim stack env confirm shop')
-  assert.match(await diff(), /shop_web/)
+  assert.match(declined.stdout, /^PORT="02222"\s+IMAGE was removed/m)
+  const shown = await diff()
+  assert.match(shown, /user mallory has changed these variables of the stack: PORT, IMAGE/)
+  assert.equal(findToken(shown), findToken(declined.stdout))
+  await mallory.ok('POST /stacks/shop/variables', { Set: { PORT: '22' } })
+  assert.match((await users.try('local', `${deploy} --confirm ${findToken(shown)}`)).stderr, /is for other risks/)
+  await users.run('local', 'essaim stack env rm shop PORT IMAGE')
+  assert.doesNotMatch(await diff(), /has changed these variables/)
 })
 
 test('a plan tells a deployer nothing about the volumes and services of other stacks', async () => {
@@ -149,10 +155,7 @@ test("an admin's release takes a port and names from a deployer, once the admin 
   assert.equal(status, 1)
   assert.match(stdout + stderr, /shop_site of the stack shop has the port 9000/)
   assert.doesNotMatch(await served(), /europe/)
-  await users.run(
-    'local',
-    `${deploy} --confirm take-from:shop_site --confirm take-from:shop_eu_web --confirm take-from:shop_eu_default`,
-  )
+  await users.run('local', withConsent(deploy))
   await eventually("the admin's port", async () => (await served()).includes('europe'))
   const reach =
     'docker exec $(docker ps -q -f name=shop_site) sh -c "nslookup shop_site. >/dev/null && ! nslookup shop_eu_web."'

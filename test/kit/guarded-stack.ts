@@ -4,6 +4,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { loadImages } from '../apps/images.ts'
 import { eventually, type CommandResult, type TestCluster, type TestHost } from './cluster.ts'
+import { findToken } from './consent.ts'
 import { Database } from './databases.ts'
 import { tryEssaim } from './volumes.ts'
 
@@ -127,6 +128,13 @@ export class GuardedStack {
     assert.equal(status, 0, stdout + stderr)
     this.file = { ...this.file, ...edit }
     return stdout + stderr
+  }
+
+  /** As `change`, and accepts the risks if the plan has any. */
+  async changeWithConsent(edit: Partial<GuardedFile>): Promise<void> {
+    const { status, stderr } = await this.deploy('essaim', edit)
+    if (status === 0) this.file = { ...this.file, ...edit }
+    else await this.change(edit, '--confirm', findToken(stderr))
   }
 
   /** Deploys an edit that must fail. Returns the output. */

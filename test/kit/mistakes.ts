@@ -10,6 +10,7 @@ import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import fc from 'fast-check'
 import { eventually } from './cluster.ts'
+import { findToken, withConsent } from './consent.ts'
 import { MistakesScene, type ShopEdit } from './mistakes-scene.ts'
 
 const DATA = '/var/lib/postgresql/data'
@@ -122,14 +123,16 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
   },
 
   'renamed volume': async (scene, { volume }) => {
-    await scene.underWrites(async () => find(await refusalOf(scene.deploy(toRenamed(volume))), /other-data:shop_/))
+    await scene.underWrites(async () => findToken(await refusalOf(scene.deploy(toRenamed(volume)))))
   },
 
   'renamed volume with consent': async (scene, { volume }) => {
-    const consent = [SERVICES[volume], 'shop_migrate'].map((service) => `--confirm other-data:${service}`)
-    const output = await scene.deploy(toRenamed(volume), consent.join(' '))
+    const token = findToken(await refusalOf(scene.deploy(toRenamed(volume))))
+    const output = await scene.deploy(toRenamed(volume), `--confirm ${token}`)
     assert.notDeepEqual(await scene.listMissing(), [])
-    await scene.run(find(output, /essaim stack rollback [^"]+/))
+    const rollback = find(output, /essaim stack rollback [^"]+/)
+    // It asks if the new volume has files by now.
+    await scene.run(`${rollback} || ${withConsent(rollback)}`)
   },
 
   'removal of a volume at 0 replicas': async (scene, { client, volume }) => {

@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { eventually, type TestCluster, type TestHost } from './cluster.ts'
+import { findToken } from './consent.ts'
 import type { Database } from './databases.ts'
 import { essaim, tryEssaim, type SlotTask } from './volumes.ts'
 
@@ -98,8 +99,8 @@ export class EditedStack {
       const mustPrune = RegExp(`${subject}.*deploy with --prune`).test(stderr) && !flags.includes('--prune')
       if (mustPrune) flags.push('--prune')
       if (status === 0 && !mustPrune) return true
-      const question = /--confirm (other-database:\w+)/.exec(stderr)?.[1]
-      if (question !== undefined) flags.push('--confirm', question)
+      const asksOnlyAboutImage = stderr.includes('do not show which is newer') && !stderr.includes('would be down')
+      if (asksOnlyAboutImage) flags.push('--confirm', findToken(stderr))
       const cure = /"essaim ((?:volume update|stack cancel) [^"]+)"/.exec(stderr)?.[1]
       if (cure !== undefined) await essaim(this.#manager, ...cure.split(' '))
       throw new Error(stderr)

@@ -63,8 +63,8 @@ scenario(`${EDITS} generated edits of a built database and of uploads leave no d
     console.log(JSON.stringify({ isHarmless, edit }))
     // The plan cannot see that a new image moves the folder along with the mount, so it may ask.
     const mayAsk = edit.dockerfile !== undefined && edit.target !== undefined
-    if (isHarmless) await stack.change(edit, ...(mayAsk ? ['--confirm', 'other-data:shop_db'] : []))
-    else assert.match(await stack.refuse(edit), /--confirm other-data:shop_(db|web)/)
+    if (isHarmless) await (mayAsk ? stack.changeWithConsent(edit) : stack.change(edit))
+    else assert.match(await stack.refuse(edit), /nothing copies them to the new place|database not found/)
     await stack.check()
     assert.equal(await inTask(m1, 'shop_web', 'cat /uploads/photo'), 'cat')
   }
@@ -80,12 +80,12 @@ scenario('a database starts empty only with consent, the label, or the removal o
   assert.match((await tryEssaim(m1, 'status')).stdout.replaceAll(/\s+/g, ' '), /database not found/)
   await m1.docker('service', 'update', '--detach', '--label-add', 'essaim.volume.move=empty', 'reset_db')
   await untilIn(`${DATA}/second`)
-  await stack.change({ source: 'other' }, '--confirm', 'other-data:reset_db')
+  await stack.changeWithConsent({ source: 'other' })
   await untilIn(DATA)
   await stack.remove()
   await essaim(m1, 'volume', 'rm', '--force', 'reset_other')
   await stack.change({})
-  await stack.change({ source: 'data' }, '--confirm', 'other-data:reset_db')
+  await stack.changeWithConsent({ source: 'data' })
   await stack.check()
 })
 

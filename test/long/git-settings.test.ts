@@ -5,6 +5,7 @@ import { after, before, test } from 'node:test'
 import type { ReleaseContent } from '../../src/shared/api-types/releases.ts'
 import { htpasswd } from '../integration/runtime/images-fixture.ts'
 import { eventually } from '../kit/cluster.ts'
+import { findToken } from '../kit/consent.ts'
 import { GIT_TOKEN, GitScene, PUBLIC_ADDRESS, siteCompose, siteFiles } from '../kit/git.ts'
 
 const HOST = 'shop.example.org'
@@ -121,9 +122,9 @@ test('a commit that needs consent is refused, and --confirm deploys it', async (
   scene.commit('db', files('postgres:16'))
   await scene.run(`essaim stack deploy ${scene.flags('db')} db`)
   const { State, Error = '' } = await scene.push('db', files('postgres:15'))
-  assert.deepEqual([State, Error.includes('older-database:db_app')], ['refused', true], Error)
-  assert.match(await errorOf('essaim stack update --confirm older-database:db_app db'), /needs --redeploy/)
-  assert.match(await scene.run('essaim stack update --redeploy --confirm older-database:db_app db'), /is complete/)
+  assert.deepEqual([State, Error.includes('the newer postgres:16')], ['refused', true], Error)
+  assert.match(await errorOf(`essaim stack update --confirm ${findToken(Error)} db`), /needs --redeploy/)
+  assert.match(await scene.run(/"(essaim .*)"/.exec(Error)![1]!), /is complete/)
 })
 
 test("a deployer's public repository deploys until that user is removed, and again when an admin names it", async () => {

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
 import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { findToken } from '../kit/consent.ts'
 import { COMPOSE } from '../kit/docker-compose.ts'
 import { Laptop, startDockerd } from '../kit/docker-hosts.ts'
 import { commandsOf } from '../kit/page.ts'
@@ -188,8 +189,8 @@ test('a Compose host moves with its folders, and with the settings and certifica
   )
   const refused = await laptop.run('essaim migrate --from old --host-folders --yes')
   assert.equal(refused.status, 1)
-  assert.match(refused.stdout, /site_proxy takes HTTP only at 127.0.0.1:80.*--confirm site_proxy.ports/)
-  await laptop.succeed('essaim migrate --from old --host-folders --confirm site_proxy.ports')
+  assert.match(refused.stdout, /site_proxy takes HTTP only at 127.0.0.1:80.*--confirm/)
+  await laptop.succeed(`essaim migrate --from old --host-folders --confirm ${findToken(refused.stdout)}`)
   const resolve = ['--resolve', `site.example.org:443:${m1.address}`]
   assert.match(
     await cluster.curl('https://site.example.org/', '--include', '--cacert', certificate, ...resolve),

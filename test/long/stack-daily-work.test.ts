@@ -94,9 +94,9 @@ test('a good release ends with its URLs', async () => {
 test('variables reach every kind of setting without a checkout, and a deployment then changes nothing', async () => {
   await run(`essaim stack env set shop TAG=2 PORT=8081 SITE=store MEMORY=96m WORKERS=2 NETWORK=rear KEY_VERSION=2
     essaim stack env set shop TOKEN=t2 WORD=two ROOT=two TYPO=1`)
-  const { Plan, Release, Error } = await runForJson(
-    'essaim stack env apply --confirm lost-domain:shop.example.org shop',
-  )
+  const refused = await runForJson('essaim stack env apply shop')
+  assert.deepEqual(listQuestions(refused), ['lost-domain:shop.example.org'])
+  const { Plan, Release, Error } = await runForJson(`essaim stack env apply --confirm ${refused.Plan!.Token!} shop`)
   assert.equal(Error, undefined)
   assert.partialDeepStrictEqual(Release, { State: 'complete', URLs: ['https://store.example.org'] })
   assert.partialDeepStrictEqual(Release?.Steps, [{ Kind: 'job', Name: 'shop_migrate', State: 'done' }])
@@ -117,12 +117,15 @@ test('a variable meets the rights and the guards of a deployment, and one for a 
 })
 
 test("an admin applies a setting of the deployer's stack in the dashboard", async () => {
-  await scene.run('essaim stack env set shop PORT=8080; essaim stack env confirm --yes shop')
+  await scene.run('essaim stack env set shop PORT=8080')
   await using browser = await TestBrowser.start()
   using dashboard = await LocalDashboard.start(['-H', `unix://${scene.host.socket}`])
   const page = await browser.open(await dashboard.link())
   await page.goto(`${dashboard.origin}/#/stacks/shop?tab=variables`)
-  for (const name of ['Apply to the services', 'Apply']) await page.getByRole('button', { name, exact: true }).click()
+  await page.getByRole('button', { name: 'Apply to the services' }).click()
+  await page.getByText('WORD="two"').waitFor()
+  await page.getByLabel('I accept').check()
+  await page.getByRole('button', { name: 'Apply', exact: true }).click()
   await page.getByRole('row', { name: /Release 3.*Complete/ }).waitFor()
   assert.equal(await scene.cluster.curl(`http://${scene.host.address}:8080`), 'one')
   assert.deepEqual(browser.faults, [])

@@ -1,7 +1,9 @@
 /** Variables and the questions before a mistake, with real checkouts, a terminal, previews and the dashboard. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import type { ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
+import { findToken } from '../kit/consent.ts'
 import { GitScene, siteCompose, siteFiles } from '../kit/git.ts'
 
 let scene: GitScene
@@ -17,7 +19,10 @@ const atTerminal = (answer: string, command: string): string => `echo ${answer} 
 const readState = (): Promise<string> =>
   scene.host.docker('exec', 'shop_web.1', 'sh', '-c', 'echo $(cat /www/index.html) $KEY $(cat /run/secrets/token)')
 async function listQuestions(folder: string): Promise<readonly string[]> {
-  return (await run(`cd ${folder}; essaim stack diff shop`)).match(/(?<=This needs --confirm )\S+(?=\.)/g) ?? []
+  const { Plan } = JSON.parse(await scene.run(`cd ${folder}; essaim stack diff --format json shop`)) as {
+    Plan: ReleasePlan
+  }
+  return Plan.Questions.map(({ ID }) => ID)
 }
 
 before(async () => {
@@ -59,7 +64,7 @@ test('the questions about the file and those of the plan come together', async (
   )
   const output = await run(`cd old; ${atTerminal('n', 'essaim stack deploy shop')} || true`)
   assert.equal(output.match(/y\/N/g)?.length, 1, output)
-  assert.match(output, /add --confirm web.platform --confirm missing-commit --confirm lost-domain:shop.example.org/)
+  assert.match(output, /web.platform.*this checkout lacks.*no longer have a route.*deploy shop --confirm \w+$/s)
 })
 
 test('a Traefik that the project builds is named with its settings', async () => {
@@ -110,12 +115,16 @@ test('neither a variable nor a commit sends a route to a closed port without con
   })
   scene.commit('port', { ...siteFiles('port.test', 'up'), ...toCompose('${PORT:-80}') })
   await run(`essaim stack grant port --image base --domain port.test; essaim stack deploy ${scene.flags('port')} port`)
-  assert.match(await run('! essaim stack env set --apply port PORT=81'), /--confirm closed-port:port_web/)
-  assert.match((await scene.push('port', toCompose('82'))).Error ?? '', /closed-port:port_web/)
+  assert.match(
+    await run('! essaim stack env set --apply port PORT=81'),
+    /lead to port 81.*essaim stack env apply port --confirm/s,
+  )
+  const { Error = '' } = await scene.push('port', toCompose('82'))
+  assert.match(Error, /lead to port 82/)
   assert.equal(await scene.visit('port.test'), 'up')
 
   // The way back leads to an open port, so it needs no consent.
-  await run('essaim stack update --redeploy --confirm closed-port:port_web port')
+  await run(`essaim stack update --redeploy --confirm ${findToken(Error)} port`)
   assert.equal((await scene.push('port', toCompose('80'))).State, 'complete')
 })
 

@@ -291,6 +291,17 @@ export class ReleaseScene {
     return this.#json(ControlService.planRelease, this.#withEmptyData(stack))
   }
 
+  /** Returns the request with the token of its plan. Fails unless the plan has exactly the risks with these ids. */
+  async accept(stack: StackSketch | ReleaseRequest, ...ids: readonly string[]): Promise<ReleaseRequest> {
+    const request = 'services' in stack ? toRequest(stack) : stack
+    const { Questions, Token } = await this.plan(request)
+    assert.deepEqual(
+      Questions.map(({ ID }) => ID),
+      ids,
+    )
+    return { ...request, confirmed: Token ? [...request.confirmed, Token] : request.confirmed }
+  }
+
   begin(stack: StackSketch | ReleaseRequest): Promise<Release> {
     return this.#json(ControlService.createRelease, this.#withEmptyData(stack))
   }

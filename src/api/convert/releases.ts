@@ -50,6 +50,7 @@ export function wantedStackFromJson(stack: string, sent: Json.SentRelease, versi
     projectJson: sent.Project && JSON.stringify(sent.Project),
     commitSubject: toShortLine(sent.CommitSubject),
     commitAuthor: toShortLine(sent.CommitAuthor),
+    questions: (sent.Questions ?? []).map(({ ID, Text }) => ({ id: ID, text: Text })),
     inputsJson: builds.length === 0 ? '' : JSON.stringify(inputs),
     secrets: Secrets.filter(hasData).map((file) => secretSpecFromJson(file, version)),
     configs: Configs.filter(hasData).map((file) => configSpecFromJson(file, version)),

@@ -10,7 +10,11 @@ const migrate: CommandSpec = {
   help: 'Move stacks and Compose projects with their data from Docker to this cluster',
   endsByItself: true,
   options: [
-    { flags: '--confirm <id>', list: true, help: 'Accept a difference that the plan names; --yes does not' },
+    {
+      flags: '--confirm <token>',
+      list: true,
+      help: 'Accept the differences for which the plan prints this token; --yes does not',
+    },
     { flags: '--dry-run', help: 'Only show what would move, and what cannot' },
     {
       flags: '--from <url>',

@@ -61,8 +61,8 @@ export interface OldService {
 /** Something about a service or a network that the new cluster would not have. */
 export type MoveDifference =
   | { readonly kind: 'note' | 'refusal'; readonly text: string }
-  /** The user can accept it with `--confirm NAME.KEY`. */
-  | { readonly kind: 'question'; readonly key: string; readonly text: string }
+  /** The user can accept it with `--confirm`. */
+  | { readonly kind: 'question'; readonly text: string }
 
 /** An entry of `depends_on`. */
 export interface OldDependency {

@@ -5,12 +5,11 @@ import type { ApplyRequest } from '../../shared/api-types/releases.ts'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
 import { describeUnused, findKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
 import { PREVIEW_HOST, PREVIEW_VARIABLES, stackOfVariables } from '../../shared/api-types/git.ts'
-import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { parseEnvFile } from '../../shared/compose/env-file.ts'
 import { readText } from '../../shared/compose/files.ts'
 import { valueOf } from '../../shared/compose/interpolate.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
-import { confirmed } from '../confirm.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
@@ -30,11 +29,21 @@ async function update(cli: Cli, id: string, body: StackVariablesUpdate, options:
   cli.stdout.write(toLines([...keys, ...(body.Remove ?? [])]))
   if (options['apply'] === true) {
     cli.stderr.write('The change is stored. Applying it now.\n')
-    return await applyVariables(cli, stackOfVariables(id), options)
+    const stack = stackOfVariables(id)
+    return await applyVariables({ ...cli, argv: toApplyCommand(cli, stack, options) }, stack, options)
   }
   // The change is made, so a failure of this question is no failure of the command.
   cli.stderr.write(toLines(await describeEffect(cli, id, keys).catch(() => [])))
   return 0
+}
+
+/** Returns the command that a refusal prints. The user's own command contains values, which may be secret. */
+function toApplyCommand({ argv }: Cli, stack: string, options: OptionValues): readonly string[] {
+  const words = [...argv.slice(0, argv.indexOf('env', argv.indexOf('stack'))), 'env', 'apply', stack]
+  if (options['upgradeDatabase'] === true) words.push('--upgrade-database')
+  if (options['withRegistryAuth'] === true) words.push('--with-registry-auth')
+  if (options['resolveImage'] !== 'always') words.push('--resolve-image', String(options['resolveImage']))
+  return words
 }
 
 async function describeEffect(cli: Cli, id: string, keys: readonly string[]): Promise<readonly string[]> {
@@ -202,39 +211,8 @@ const apply: CommandSpec = {
   },
 }
 
-/** It writes the values that it has shown. So a deployer cannot slip in another one while the user reads. */
-const confirm: CommandSpec = {
-  name: 'confirm',
-  arguments: '<stack>',
-  help: 'Review the variables that deployers have changed, so that your deployments may use them',
-  options: [{ flags: '-y, --yes', help: 'Do not show the values, and do not ask' }],
-  async run(cli, [stack = ''], options) {
-    const { Variables, Unconfirmed = [] } = await cli
-      .client()
-      .call('GET /stacks/{name}/variables', { params: { name: stack } })
-    if (Unconfirmed.length === 0) {
-      cli.stderr.write(`Stack ${stack} has no variables to confirm.\n`)
-      return 0
-    }
-    const changed = Object.entries(Variables).filter(([name]) => Unconfirmed.includes(name))
-    const removed = Unconfirmed.filter((name) => !Object.hasOwn(Variables, name))
-    if (options['yes'] !== true) {
-      // In quotes, a value cannot pose as further lines.
-      for (const [name, value] of changed)
-        cli.stdout.write(toOutputText(cli.stdout, `${name}=${JSON.stringify(value)}\n`))
-      for (const name of removed) cli.stdout.write(`${name} was removed\n`)
-      if (!(await confirmed(cli, 'Use these variables with your rights?')))
-        throw failedPrecondition(
-          'unconfirmed',
-          'Nothing was confirmed. "essaim stack env set" and "rm" replace a value',
-        )
-    }
-    return await update(cli, stack, { Set: Object.fromEntries(changed), Remove: removed }, options)
-  },
-}
-
 export const stackEnvCommands: GroupSpec = {
   name: 'env',
   help: 'Manage the variables of a stack (Essaim only)',
-  commands: [withJsonResult(apply), confirm, ls, rm, set],
+  commands: [withJsonResult(apply), ls, rm, set],
 }

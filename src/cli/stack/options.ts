@@ -21,9 +21,9 @@ export function stackParams(stack: string): { readonly name: string } {
 }
 
 export const CONFIRM: OptionSpec = {
-  flags: '--confirm <id>',
+  flags: '--confirm <token>',
   list: true,
-  help: 'Agree to a change that needs your consent (Essaim only)',
+  help: 'Accept the risks for which a refusal has printed this token (Essaim only)',
 }
 
 export const UPGRADE: OptionSpec = {
@@ -31,10 +31,10 @@ export const UPGRADE: OptionSpec = {
   help: "Take PostgreSQL's data to the major version of its new image; the database is down meanwhile (Essaim only)",
 }
 
-/** Returns the ids of what the user has agreed to with `CONFIRM` and `UPGRADE`. */
+/** Returns the request's `Confirmed`, from `CONFIRM` and `UPGRADE`. */
 export function readConsents(options: OptionValues): readonly string[] {
-  const ids = (options['confirm'] as string[] | undefined) ?? []
-  return options['upgradeDatabase'] === true ? [...ids, UPGRADE_DATABASE] : ids
+  const tokens = (options['confirm'] as string[] | undefined) ?? []
+  return options['upgradeDatabase'] === true ? [...tokens, UPGRADE_DATABASE] : tokens
 }
 
 export const WAIT_OPTIONS: readonly OptionSpec[] = [

@@ -1,7 +1,8 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import { text as readText } from 'node:stream/consumers'
-import type { ApplyRequest, ReleaseQuestion, ReleaseRequest } from '../../shared/api-types/releases.ts'
+import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { formatFileKeys, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
+import { LOCAL_VARIABLES } from '../../shared/base/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, withMemory, type Variables } from '../../shared/compose/load.ts'
 import { toRelease, withContexts, type ProjectRelease } from '../../shared/compose/release.ts'
@@ -24,15 +25,13 @@ export interface LocalProject {
   readonly upload: () => Promise<void>
   /** The values of local files that the user wants to store. The request counts on them. */
   readonly newVariables: Variables
-  /** About keys of the file. The request counts on a yes to each. */
-  readonly questions: readonly ReleaseQuestion[]
 }
 
 /** A long upload prints a line at this interval. */
 const UPLOAD_REPORT_MS = 2_000
 
 /**
- * @param asks whether the changes that need consent must get an answer
+ * @param asks whether it may offer to store the values of local files
  * @throws invalid-argument `compose-file`
  */
 export async function readProject(
@@ -56,10 +55,10 @@ export async function readProject(
   const input = {
     stack,
     running: toRunningStack(specs),
-    confirmed: given,
+    asks: true,
     isLocal: (path: string) => localFiles.has(path),
   }
-  const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes('local-variables')
+  const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes(LOCAL_VARIABLES)
   if (options['storeVariables'] === true && Object.keys(stackVariables).length > 0)
     cli.stderr.write(`--store-variables replaces no variable that ${stack} has already; "essaim stack env set" does\n`)
   const mayStore = mayOffer || options['storeVariables'] === true
@@ -67,16 +66,8 @@ export async function readProject(
   const file = mayStore
     ? loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } })
     : loaded
-  const convert = (answers: readonly string[]): ProjectRelease => toRelease(file, { ...input, confirmed: answers })
-  const {
-    request,
-    uploads,
-    checks,
-    warnings: fileWarnings,
-    questions,
-  } = asks ? assumeConsent(convert, given) : convert(given)
+  const { request, uploads, checks, warnings: fileWarnings } = toRelease(file, input)
   cli.stderr.write(toLines(fileWarnings))
-  if (!asks) cli.stderr.write(toLines(questions.map(({ ID, Text }) => `${Text}: add --confirm ${ID}`)))
   const files = new ProjectFiles()
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
@@ -92,7 +83,6 @@ export async function readProject(
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
     newVariables,
-    questions: asks ? questions : [],
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
 }
@@ -135,18 +125,6 @@ async function warnOfVariables(cli: Cli, source: string, stack: string, own: obj
   if (missing.length === 0) return
   const advice = `a copied database keeps its password, so set that with "essaim stack env set ${stack} NAME=value"`
   cli.stderr.write(toLines([`${stack} does not get these variables of ${source}: ${missing.join(', ')}; ${advice}`]))
-}
-
-/** Converts the project as after a yes. Its questions are then asked together with those of the plan. */
-function assumeConsent(
-  convert: (answers: readonly string[]) => ProjectRelease,
-  given: readonly string[],
-): ProjectRelease {
-  const first = convert(given)
-  if (first.questions.length === 0) return first
-  // One change can lead to another, as `label_file` to routes. No id is asked twice, so this ends.
-  const agreed = assumeConsent(convert, [...given, ...first.questions.map(({ ID }) => ID)])
-  return { ...agreed, questions: [...first.questions, ...agreed.questions] }
 }
 
 function findLogins({ configDir }: Cli, services: ReleaseRequest['Services']): Readonly<Record<string, string>> {

@@ -1,11 +1,10 @@
 /** The commands that plan, start and show releases: `essaim stack deploy|diff|history|rollback|cancel`. */
 import { isDeepStrictEqual } from 'node:util'
-import { restoresData } from '../../shared/api-types/release-texts.ts'
-import { isInProgress, type Release, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
-import type { ApplyRequest, ReleaseQuestion, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-types/releases.ts'
+import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import { LOCAL_VARIABLES } from '../../shared/base/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
-import { confirmed } from '../confirm.ts'
 import { renderListing } from '../output/listing.ts'
 import {
   formatChanges,
@@ -16,6 +15,7 @@ import {
   toLines,
 } from '../output/releases.ts'
 import { parseDuration } from '../values.ts'
+import { askForConsent } from './consent.ts'
 import { describeEnd, followRelease, formatLastLines, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
 import { withJsonResult, addToResult, type ReleaseCli } from './json-result.ts'
@@ -129,7 +129,7 @@ const rollback: CommandSpec = {
     { flags: '-y, --yes', help: 'With --data: Do not ask before data is replaced' },
     { flags: '--dry-run', help: 'Only show what would change' },
     { flags: '--old-variables', help: 'Also give the variables the values that they had in that release' },
-    { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, which may damage data' },
+    { flags: '--older-databases', help: 'Also give databases their earlier image and volumes, after a question' },
   ],
   async run(cli, [stack = '', number], options) {
     const request: RollbackRequest = {
@@ -140,7 +140,7 @@ const rollback: CommandSpec = {
       ...(options['keep'] !== undefined && { Keep: options['keep'] as string[] }),
     }
     if (options['dryRun'] !== true) return release(cli, { stack, request }, options)
-    await showPlan(cli, stack, request)
+    await showPlan(cli, stack, { ...request, Confirmed: readConsents(options) })
     return 0
   },
 }
@@ -227,7 +227,8 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
 export async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
   const plan = await makePlan(cli, stack, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
-  cli.stderr.write(toLines(plan.Questions.map(({ ID, Text }) => `${Text}. This needs --confirm ${ID}.`)))
+  cli.stderr.write(toLines(plan.Questions.map(({ Text }) => Text)))
+  if (plan.Token) cli.stderr.write(`This needs --confirm ${plan.Token}\n`)
   return plan
 }
 
@@ -236,8 +237,6 @@ interface Submission {
   readonly request: Request
   /** Sends the files that the builds need. It runs only when the plan is accepted. */
   readonly upload?: () => Promise<void>
-  /** Those of the client, besides those of the plan. */
-  readonly questions?: readonly ReleaseQuestion[]
   /** They are stored when the release has started. */
   readonly newVariables?: Readonly<Record<string, string>>
 }
@@ -245,19 +244,16 @@ interface Submission {
 /** Starts a release and, unless told otherwise, waits for it. Returns the exit status. */
 export async function release(
   cli: Cli,
-  { stack, request, upload, questions = [], newVariables = {} }: Submission,
+  { stack, request, upload, newVariables = {} }: Submission,
   options: OptionValues,
 ): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
-  const Confirmed = readConsents(options)
-  const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed })
-  const Questions = [...questions, ...plan.Questions]
-  addToResult(cli, { Plan: { ...plan, Questions } })
-  const answers = await answerQuestions(cli, Questions, Confirmed)
-  const consent = options['data'] === true ? await confirmOlderData(cli, plan, options) : {}
+  const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed: readConsents(options) })
+  requireTokenSupport(request, plan)
+  const consent = await askForConsent(cli, stack, plan, options)
   await upload?.()
-  const started = await submit(cli, stack, { ...request, ...limit, ...answers, ...consent })
+  const started = await submit(cli, stack, { ...request, ...limit, ...consent })
   await storeVariables(cli, stack, newVariables)
   if (plan.Changes.length === 0 && !isInProgress(started)) {
     addToResult(cli, { Release: started })
@@ -267,16 +263,14 @@ export async function release(
   return showRelease(cli, started, options)
 }
 
-/** Asks only at a terminal, because the replaced data is kept. @throws failed-precondition `unconfirmed`, `feature-level` */
-async function confirmOlderData(cli: Cli, plan: ReleasePlan, options: OptionValues): Promise<ReleaseOptions> {
-  // An earlier version ignores the fields `Data` and `Keep`.
-  const kept = (options['keep'] as string[] | undefined) ?? []
-  if (!restoresData(plan) || plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
-    throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
-  const question = `${formatChanges(plan.Changes)}The stack will no longer have what was written since then (--keep VOLUME leaves one as it is). Continue?`
-  if (cli.stdin.isTTY && options['yes'] !== true && !(await confirmed(cli, question)))
-    throw failedPrecondition('unconfirmed', 'Nothing was changed')
-  return { PlanDigest: plan.Digest }
+/** Version 0.2 has no tokens, and ignores the questions of a request. */
+function requireTokenSupport(request: Request, { Token, Questions }: ReleasePlan): void {
+  const sent = ('Questions' in request && request.Questions) || []
+  const ignored = sent.filter(({ ID }) => !Questions.some((each) => each.ID === ID))
+  const [risk] = [...ignored, ...Questions.filter(({ ID }) => Token === undefined && ID !== LOCAL_VARIABLES)]
+  if (risk === undefined) return
+  const advice = 'To accept this, upgrade the managers, or use the essaim command of their version'
+  throw failedPrecondition('feature-level', `${risk.Text}. ${advice}`)
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {
@@ -288,18 +282,4 @@ async function submit(cli: Cli, stack: string, body: Request): Promise<Release> 
       cli.stderr.write(`The release may have started all the same. "essaim stack history ${stack}" shows it.\n`)
     throw error
   }
-}
-
-/** @throws failed-precondition `unconfirmed` unless the user says yes to every question */
-async function answerQuestions(
-  cli: Cli,
-  questions: readonly ReleaseQuestion[],
-  given: readonly string[],
-): Promise<ReleaseOptions> {
-  const open = questions.filter(({ ID }) => !given.includes(ID))
-  cli.stderr.write(toLines(open.map(({ Text }) => Text)))
-  if (open.length === 0 || (cli.stdin.isTTY && (await confirmed(cli, 'Continue?'))))
-    return { Confirmed: [...given, ...open.map(({ ID }) => ID)] }
-  const flags = [...new Set(open.map(({ ID }) => `--confirm ${ID}`))].join(' ')
-  throw failedPrecondition('unconfirmed', `Nothing was changed. If this is what you want, add ${flags}`)
 }

@@ -29,7 +29,7 @@ export function formatOtherCopy(task: Task, { source }: DataPlace): string {
 
 function formatConsent({ serviceAnnotations }: Task): string {
   const { name = '', labels = {} } = serviceAnnotations ?? {}
-  const inRelease = STACK_LABEL in labels ? `deploy with --confirm other-data:${name}, or ` : ''
+  const inRelease = STACK_LABEL in labels ? 'add essaim.volume.move=empty to its deploy.labels, or ' : ''
   return `${inRelease}run "essaim service update --label-add essaim.volume.move=empty ${name}"`
 }
 

@@ -2,11 +2,12 @@
  * The variables of stacks. Like secrets, they exist only in the managers' encrypted logs. They outlive their stack, as
  * its volumes do, because one may be the password for the data in a volume.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
-import { ADMIN, formatAuthor, recordsAuthors, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
+import { ADMIN, recordsAuthors, UNKNOWN_AUTHOR } from '../../shared/access/index.ts'
 import { parseKey } from '../../shared/api-types/stack-variables.ts'
-import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { PROJECTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import type { ReadView } from '../store/contract.ts'
@@ -20,8 +21,6 @@ const VARIABLE_KEY = /^([^\p{C}=]{1,255}:)?(?!__proto__$)[A-Za-z_][\w.-]{0,254}$
 const MAX_BYTES = 256 * 1024
 /** Each plan looks for their values in each service. */
 const MAX_VARIABLES = 1_000
-/** An error names no more variables. */
-const MAX_NAMED = 20
 
 export function variableHandlers({ store }: ControlParts) {
   return {
@@ -43,6 +42,8 @@ export function variableHandlers({ store }: ControlParts) {
           requireLevel(view.cluster()?.featureLevel ?? 0, PROJECTS_LEVEL, 'a variable can belong to one env file')
         const current = view.get('stackVariables', request.stack)
         const next = apply(view, current ?? StackVariables.create({ id: request.stack }), request, authorOf(call))
+        // A new version would invalidate the token of a script that sets the same values again.
+        if (isDeepStrictEqual(next, current)) return
         if (StackVariables.encode(next).finish().length > MAX_BYTES)
           throw invalidArgument(
             'bad-variable',
@@ -84,13 +85,23 @@ function apply(
   const missing = remove.find((name) => !values.has(name) && !authors.has(name))
   if (missing !== undefined) throw notFound('no-such-variable', `stack ${stack} has no variable ${missing}`)
   for (const name of remove) values.delete(name)
-  for (const name of [...remove, ...Object.keys(set)]) {
+  const changed = { ...current, values: { ...Object.fromEntries(values), ...set } }
+  return withVariableAuthor(view, changed, [...remove, ...Object.keys(set)], author)
+}
+
+export function withVariableAuthor(
+  view: ReadView,
+  current: StackVariables,
+  names: readonly string[],
+  author: string,
+): StackVariables {
+  const authors = readVariableAuthors(current)
+  for (const name of names) {
     if (author === ADMIN) authors.delete(name)
     else authors.set(name, author)
   }
   return {
     ...current,
-    values: { ...Object.fromEntries(values), ...set },
     changedByDeployers: [...authors.keys()],
     authors: recordsAuthors(view) ? Object.fromEntries(authors) : {},
   }
@@ -100,26 +111,4 @@ function apply(
 export function readVariableAuthors({ changedByDeployers, authors }: StackVariables): Map<string, string> {
   const recorded = new Map(Object.entries(authors))
   return new Map(changedByDeployers.map((name) => [name, recorded.get(name) ?? UNKNOWN_AUTHOR]))
-}
-
-/**
- * Checks who has last changed the variables of a stack.
- *
- * @param isTrusted says whether a deployer's values may be used. By default, only those of admins may
- * @throws failed-precondition `deployer-variables`
- */
-export function requireTrustedVariables(
-  view: ReadView,
-  stack: string,
-  isTrusted: (author: string) => boolean = () => false,
-): void {
-  const authors = readVariableAuthors(view.get('stackVariables', stack) ?? StackVariables.create())
-  const author = [...new Set(authors.values())].find((each) => !isTrusted(each))
-  if (author === undefined) return
-  const names = [...authors.keys()].filter((name) => authors.get(name) === author).slice(0, MAX_NAMED)
-  throw failedPrecondition(
-    'deployer-variables',
-    `${formatAuthor(view, author)} has changed these variables of the stack: ${names.join(', ')}. ` +
-      `They would be used with more rights than their author has, so check them with "essaim stack env confirm ${stack}"`,
-  )
 }

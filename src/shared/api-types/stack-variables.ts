@@ -1,6 +1,6 @@
 /** The variables for a stack's Compose files: what clients may load. The schemas are in `routes/`. */
 import { invalidArgument } from '../base/errors.ts'
-import type { VariableUsage } from './routes/stack-variables.ts'
+import type { StackVariablesBody, VariableUsage } from './routes/stack-variables.ts'
 
 export type * from './routes/stack-variables.ts'
 
@@ -77,4 +77,11 @@ export function formatNames(names: readonly string[]): string {
 export function formatFileKeys(keys: readonly string[]): string {
   const byFile = Map.groupBy(keys.map(parseKey), ({ file }) => file)
   return [...byFile].map(([file, own]) => `${formatNames(own.map(({ name }) => name))} (${file})`).join('; ')
+}
+
+/** Returns a line for each variable that a deployer has changed. In quotes, a value cannot pose as further lines. */
+export function formatUnconfirmed({ Variables, Unconfirmed = [] }: StackVariablesBody): readonly string[] {
+  return Unconfirmed.map((name) =>
+    Object.hasOwn(Variables, name) ? `${name}=${JSON.stringify(Variables[name])}` : `${name} was removed`,
+  )
 }

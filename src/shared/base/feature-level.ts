@@ -23,6 +23,8 @@ export const ESTIMATES_LEVEL = 9
 /** Needed for `HttpService.stage`. An earlier leader would take the counts of a stage for those of a task. */
 /** Needed for `HttpService.stage`, which an earlier leader misreads, and for `TaskLinks` and `Handover`, which it drops. */
 export const WHOLE_STACK_LEVEL = 9
+/** Needed for `Release.accepted_risks`, which an earlier build drops. */
+export const CONSENT_LEVEL = 9
 
 /** Needed for the dates in `Meta`, which an earlier build drops. */
 export const OBJECT_DATES_LEVEL = 9

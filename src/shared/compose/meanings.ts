@@ -15,7 +15,7 @@ import { parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 export interface Rewrite {
   /** The key of the service that asks for it. */
   readonly key: string
-  /** What it does to a running service, to follow "it should". */
+  /** What it does to a running service, to follow "it would". */
   readonly change: string
   /** The keys of the service to replace. */
   readonly keys: Tree
@@ -41,7 +41,7 @@ export function applyMeanings(meanings: readonly Meaning[], conversion: Conversi
     if (loss)
       conversion.refuse(
         `services.${name}.${rewrite.key}`,
-        `${loss}; add --confirm ${name}.${rewrite.key} to use these instead, or remove them`,
+        `${loss}; run "essaim stack deploy" to use these instead, or remove them`,
       )
     return isKept ? service : { ...service, ...rewrite.keys }
   }, written)

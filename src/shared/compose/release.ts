@@ -44,7 +44,9 @@ export type { Upload }
 export interface ReleaseInput {
   readonly stack: string
   readonly running: RunningStack
-  /** The `ID` of each of an earlier result's `questions` to which the user has said yes. */
+  /** Makes the changes that need consent, and lists them in the request's `Questions`. By default, they are left out. */
+  readonly asks?: boolean
+  /** The `ID` of each of an earlier result's `questions` that needs no consent. */
   readonly confirmed?: readonly string[]
   /**
    * Gives every key Compose's meaning without a question. A preview never had another one, and its running services
@@ -71,10 +73,7 @@ export interface ProjectRelease extends Pick<RecordedVariables, 'localValues'> {
   readonly warnings: readonly string[]
   /** For the request's `DataChecks`. Only data that the stack does not use yet has one. */
   readonly checks: readonly DataCheck[]
-  /**
-   * Changes of running services that the request leaves out, because the file may only have got a new meaning. The
-   * request is valid without an answer, but the user must see them. After a yes, convert the project again.
-   */
+  /** Changes of running services that need consent, because the file may only have got a new meaning. See `asks`. */
   readonly questions: readonly ReleaseQuestion[]
 }
 
@@ -87,7 +86,10 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
     const { request, uploads, warnings, localValues } = convert(conversion, input)
     if (findings.refusals.size === 0)
       return {
-        request,
+        request:
+          input.asks === true && findings.questions.length > 0
+            ? { ...request, Questions: findings.questions }
+            : request,
         uploads,
         localValues,
         warnings: [...new Set([...findings.warnings, ...warnings])],
@@ -102,6 +104,9 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
   }
   throw invalidArgument('compose-file', [...findings.refusals].join('\n'))
 }
+
+export const formatOmittedChange = ({ Text }: ReleaseQuestion): string =>
+  `${Text}. This is left out; "essaim stack deploy" asks about it`
 
 function adviseToStore({ stack, variablesOf = stack }: ReleaseInput, envFile: string): string {
   const scope = envFile === DOT_ENV ? '' : ` --for ${envFile}`
@@ -164,12 +169,10 @@ function createConversion(
     mayChange(service, key, change) {
       const ID = `${service}.${key}`
       if (input.isPreview === true || confirmed.includes(ID)) return true
-      const Text = sentence(
-        `services.${ID}`,
-        `the running service stays as it is, unless you confirm that it should ${change}`,
-      )
+      // Without the file's path, which differs between machines, and would change the token.
+      const Text = `services.${ID}: the running service would ${change}`
       if (!questions.some((each) => each.Text === Text)) questions.push({ ID, Text })
-      return false
+      return input.asks === true
     },
   }
 }

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
+import { UPGRADE_DATABASE } from '../../shared/base/database-upgrades.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { tree, parseText } from '../../shared/compose/values.ts'
@@ -61,11 +62,7 @@ export async function deployBranch(
       .map(({ label }) => label)
     const preview = isPreview && source.previews ? { ...source.previews, label: branch.label, otherLabels } : undefined
     const order = { folder, objectsFile, submodules, files: source.files, stack: branch.stack, owner: source.id }
-    const project = await readProject(
-      parts,
-      { ...order, variables, specs, preview, confirmed: branch.confirmed },
-      signal,
-    )
+    const project = await readProject(parts, { ...order, variables, specs, preview }, signal)
     if (project.digest === branch.digest) return { ...handled, outcome: 'unchanged' }
     handled.warnings = project.warnings.slice(0, MAX_WARNINGS).map((each) => toText(each, MAX_WARNING_LENGTH, secrets))
     const local = await readTrees(order)
@@ -85,7 +82,7 @@ export async function deployBranch(
     signal.throwIfAborted()
     if (!isRefusal(error, isPreview)) throw error
     const mayPass = PASSING.includes(error.class) || RETRIED_CODES.includes(error.code)
-    const lines = explain(error)
+    const lines = explain(error, branch)
       .split('\n')
       .map((line) => toText(line, MAX_ERROR_LENGTH, secrets))
     return {
@@ -118,8 +115,13 @@ function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: st
 }
 
 /** The advice in an error is for somebody who deploys by hand. */
-function explain({ message, code }: EssaimError): string {
-  if (code === 'not-confirmed') return `${message}; if that is what you want, add --confirm with this id to --redeploy`
+function explain({ message, code, facts }: EssaimError, { stack, confirmed }: GitBranch): string {
+  if (code === 'not-confirmed') {
+    const upgrade = confirmed.includes(UPGRADE_DATABASE) ? ' --upgrade-database' : ''
+    const command = `essaim stack update --redeploy${upgrade} --confirm ${String(facts['token'])} ${stack}`
+    // The command comes first, because a long error is truncated.
+    return [`to accept these risks, run "${command}":`, ...message.split('\n').slice(1)].join('\n')
+  }
   return message.replace(/add --with-registry-auth.*/, 'add --git-registry DOMAIN')
 }
 

@@ -90,7 +90,7 @@ test("a deployment asks before it gives a running service Compose's meaning", as
   writeForms(['no entry point', 'what has no effect'])
   const deployed = await clients.essaim(['stack', 'deploy', '--resolve-image=never', '-c', file, 'shop'])
   assert.equal(deployed.status, 1)
-  assert.match(deployed.stderr, /Nothing was changed\. .* add .*--confirm s\d+\.network_mode/)
+  assert.match(deployed.stderr, /s\d+\.network_mode: the running service would .*Nothing was changed\. .* --confirm/s)
 })
 
 test("a new stack gets the same services as from Docker's client, except where Compose differs", async () => {

@@ -39,7 +39,7 @@ test('a port is no more open than Docker has made it, whatever the file asks for
 test('a field of a newer Docker is a question if it is set', () => {
   const check = (Landlock: unknown) => checkContainerFields(container({ HostConfig: { Landlock } }))
   assert.deepEqual(check({ Paths: [], Level: 0 }), [])
-  assert.deepEqual(check({ Level: 1 }), [{ kind: 'question', key: 'Landlock', text: 'it would lose its Landlock' }])
+  assert.deepEqual(check({ Level: 1 }), [{ kind: 'question', text: 'it would lose its Landlock' }])
 })
 
 test('a link is refused if its alias would also lead to another service', () => {

@@ -16,6 +16,7 @@ import {
 import { writesTo } from '../../../src/cli/migrate/plan/paths.ts'
 import type { MigrationInput } from '../../../src/cli/migrate/plan/input.ts'
 import { planMigration } from '../../../src/cli/migrate/plan/index.ts'
+import { findToken } from '../../kit/consent.ts'
 
 const machine = (id: string, more: Partial<NamedMachine> = {}): NamedMachine => ({
   ...{
@@ -323,8 +324,8 @@ test('sites move without a question only if a stranger has reached them on port 
       const publicPorts = sketch.ports.filter(({ HostIP, PublishedPort }) => HostIP === '' && PublishedPort === 80)
       const reached = sketch.network === 'host' ? [80] : publicPorts.map(({ TargetPort }) => TargetPort)
       const wasOpen = sketch.host === '' && reached.includes(sketch.port)
-      assert.match(listSiteProblems(site), wasOpen ? /^$/ : /whole network; to accept that, add --confirm proxy.ports$/)
-      assert.equal(listSiteProblems({ ...site, confirmed: ['proxy.ports'] }), '')
+      assert.match(listSiteProblems(site), wasOpen ? /^$/ : /whole network; to accept that, add --confirm \w+$/)
+      if (!wasOpen) assert.equal(listSiteProblems({ ...site, confirmed: [findToken(listSiteProblems(site))] }), '')
     }),
     { numRuns: 300 },
   )
@@ -338,13 +339,13 @@ const SITES: Readonly<Record<string, readonly [Site, RegExp]>> = {
     { values: { 'entrypoints.web.address': ':80', 'entrypoints.websecure.address': ':443' } },
     /takes HTTPS only from other containers/,
   ],
-  'labels that Traefik has not read': [{ values: { 'providers.swarm': 'false' } }, /--confirm web.labels/],
-  'a route with digestauth': [guardedBy('digestauth.users', 'a:b:c'), /digestauth.*--confirm web.routes/],
-  "a route whose users are in Traefik's container": [guardedBy('basicauth.usersfile', '/users'), /create a secret/],
-  'a route on a private entry point': [
-    { labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } },
-    /--confirm web.routes/,
+  'labels that Traefik has not read': [
+    { values: { 'providers.swarm': 'false' } },
+    /no running Traefik serves .*--confirm/,
   ],
+  'a route with digestauth': [guardedBy('digestauth.users', 'a:b:c'), /digestauth.*--confirm/],
+  "a route whose users are in Traefik's container": [guardedBy('basicauth.usersfile', '/users'), /create a secret/],
+  'a route on a private entry point': [{ labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } }, /vpn.*--confirm/],
 }
 for (const [name, [site, expected]] of Object.entries(SITES))
   test(`the plan asks about ${name}`, () => assert.match(listSiteProblems(site), expected))

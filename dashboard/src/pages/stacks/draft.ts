@@ -8,7 +8,7 @@ import type {
 import type { PendingSettings, StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
-import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
+import { toRelease, type ProjectRelease, formatOmittedChange } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/shared/compose/running.ts'
 import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { api } from '../../api.ts'
@@ -154,7 +154,7 @@ function withEarlierFiles(service: ReleaseService, release: ReleaseContent | und
 export async function propose(draft: Draft): Promise<Proposal> {
   const basis = await loadBasis(draft.name)
   const { request, warnings, questions, checks } = convert(draft, basis)
-  const open = questions.map(({ ID, Text }) => `${Text}: use essaim stack deploy --confirm ${ID}`)
+  const open = questions.map(formatOmittedChange)
   return {
     request: {
       ...request,

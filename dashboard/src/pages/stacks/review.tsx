@@ -2,12 +2,14 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
-import type {
-  ApplyRequest,
-  ReleasePlan,
-  ReleaseRequest,
-  RollbackRequest,
+import {
+  asksAboutVariables,
+  type ApplyRequest,
+  type ReleasePlan,
+  type ReleaseRequest,
+  type RollbackRequest,
 } from '../../../../src/shared/api-types/releases.ts'
+import { formatUnconfirmed } from '../../../../src/shared/api-types/stack-variables.ts'
 import { api, ApiError } from '../../api.ts'
 import { href, navigate } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
@@ -31,14 +33,14 @@ interface ReviewProps {
   readonly onStarted?: () => void
 }
 
-type Review = Proposal & { readonly plan: ReleasePlan }
+type Review = Proposal & { readonly plan: ReleasePlan; readonly variables: readonly string[] }
 
 /** The status with which the cluster refuses a plan that is no longer the same, or a second release. */
 const CONFLICT = 409
 
 export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: ReviewProps) {
   const [live, setLive] = useState<Live<Review>>({})
-  const [confirmed, setConfirmed] = useState<readonly string[]>([])
+  const [acceptedToken, setAcceptedToken] = useState('')
   const reviews = useRef(0)
   const review = async (): Promise<void> => {
     const own = (reviews.current += 1)
@@ -50,14 +52,21 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
     try {
       const proposal = await propose()
       const plan = await api.call('POST /stacks/{name}/plan', { params: { name: stack }, body: proposal.request })
-      show({ data: { ...proposal, plan } })
+      const variables = asksAboutVariables(plan)
+        ? formatUnconfirmed(await api.call('GET /stacks/{name}/variables', { params: { name: stack } }))
+        : []
+      show({ data: { ...proposal, plan, variables } })
     } catch (error) {
       show({ error: error as Error })
     }
   }
   useEffect(() => void review(), [dialog.command.join(' ')])
   const start = async (): Promise<string> => {
-    const body = { ...live.data?.request, PlanDigest: live.data?.plan.Digest, Confirmed: confirmed }
+    const body = {
+      ...live.data?.request,
+      PlanDigest: live.data?.plan.Digest,
+      Confirmed: acceptedToken === '' ? [] : [acceptedToken],
+    }
     const started = await api
       .call('POST /stacks/{name}/releases', { params: { name: stack }, body })
       .catch(async (error: unknown) => {
@@ -68,7 +77,7 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
     navigate(href('stacks', stack, { tab: 'releases' }))
     return `Release ${started.Number} of ${stack} has started. It continues if you close this page.`
   }
-  const { Changes: changes = [], Questions: questions = [] } = live.data?.plan ?? {}
+  const { Changes: changes = [], Questions: questions = [], Token: token = '' } = live.data?.plan ?? {}
   const removed = changes.filter(({ Action }) => Action === 'remove').map(({ Kind, Name }) => `the ${Kind} ${Name}`)
   const losses = [
     ...(removed.length > 0 ? [`This removes ${formatList(removed)}.`] : []),
@@ -76,24 +85,38 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
       ? ['The stack will no longer have what was written since these restore points.']
       : []),
   ]
-  const toggle = (id: string): void =>
-    setConfirmed(confirmed.includes(id) ? confirmed.filter((each) => each !== id) : [...confirmed, id])
   return (
     <ActionDialog
       wide
       {...dialog}
       loses={losses.length > 0 && losses.join(' ')}
-      disabled={changes.length === 0 || questions.some(({ ID }) => !confirmed.includes(ID))}
+      disabled={changes.length === 0 || (token !== '' && token !== acceptedToken)}
       run={start}
     >
       {choices}
       <Loaded live={live}>{(data) => <Plan {...data} />}</Loaded>
-      {questions.map(({ ID, Text }) => (
-        <label key={ID} class="row deploy-prune">
-          <input type="checkbox" checked={confirmed.includes(ID)} onChange={() => toggle(ID)} />
-          {formatSentence(Text)}
-        </label>
-      ))}
+      {token !== '' && (
+        <>
+          <Notice tone="warning">
+            {questions.map(({ Text }) => (
+              <p>{formatSentence(Text)}</p>
+            ))}
+            {live.data?.variables.map((line) => (
+              <p>
+                <code>{line}</code>
+              </p>
+            ))}
+          </Notice>
+          <label class="row deploy-prune">
+            <input
+              type="checkbox"
+              checked={token === acceptedToken}
+              onChange={() => setAcceptedToken(token === acceptedToken ? '' : token)}
+            />
+            I accept {questions.length === 1 ? 'this risk' : 'these risks'}
+          </label>
+        </>
+      )}
     </ActionDialog>
   )
 }

@@ -45,7 +45,7 @@ const noted = (key: string, applies = always): Row =>
 
 /** For a setting that the application or its neighbours may rely on. */
 const asked = (key: string, applies = always): Row =>
-  reported({ kind: 'question', key, text: `it would lose its ${key}` }, applies)
+  reported({ kind: 'question', text: `it would lose its ${key}` }, applies)
 
 /** For a setting without which the application is another one. */
 function refused(key: string, applies = always): Row {

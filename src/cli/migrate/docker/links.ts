@@ -54,7 +54,6 @@ export function checkServiceLinks(
     if (to === undefined)
       differences.push({
         kind: 'question',
-        key: 'external_links',
         text: `its link ${alias} leads to a container that stays in Docker`,
       })
     else if (rival !== undefined)

@@ -59,7 +59,6 @@ function toOldNetwork(network: NetworkResource): OldNetwork {
     .filter(([option, value]) => needsBridge(option, value))
     .map(([option, value]): MoveDifference => ({
       kind: 'question',
-      key: 'driver_opts',
       text: `the network would lose its option ${option}=${value}`,
     }))
   const subnets = (network.IPAM.Config ?? []).map(({ Subnet }) => Subnet).join(' and ')

@@ -25,7 +25,6 @@ export function checkAccess(planning: Planning, moving: readonly OldService[]): 
     const limits = listLimits(proxy, routing)
     if (limits.length > 0)
       ask(
-        `${proxy.name}.ports`,
         `${proxy.name} takes ${limits.join(', and ')}, but Essaim's ingress would open its sites to the whole network`,
       )
   }
@@ -35,7 +34,7 @@ export function checkAccess(planning: Planning, moving: readonly OldService[]): 
     const { name } = service
     if (traefik !== undefined && readsLabelsOf(service, traefik.values)) continue
     if (traefik === undefined && !isIngressEnabled) note(`the routes of ${name} work only after "essaim http enable"`)
-    else ask(`${name}.labels`, `no running Traefik serves the routes of ${name}, but Essaim's ingress would`)
+    else ask(`no running Traefik serves the routes of ${name}, but Essaim's ingress would`)
   }
 }
 

@@ -1,5 +1,6 @@
 /** Decides what moves, where it goes, and what stands in the way. Pure. */
 import type { ServiceSpec } from '../../../shared/api-types/swarm.ts'
+import { describeInvalidConsent, toConsentToken } from '../../../shared/base/consent.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { NODE_NETWORKS } from '../../../shared/compose/names.ts'
@@ -20,15 +21,13 @@ export function planMigration(input: MigrationInput): MigrationPlan {
   const leaving = input.survey.services.filter(({ stack }) => names.includes(stack))
   const notes = new Set<string>()
   const problems = new Set<string>()
+  const risks = new Set<string>()
   const planning: Planning = {
     ...input,
     leaving,
     note: (text) => void notes.add(text),
     refuse: (text) => void problems.add(text),
-    ask(id, text) {
-      if (input.confirmed.includes(id)) notes.add(text)
-      else problems.add(`${text}; to accept that, add --confirm ${id}`)
-    },
+    ask: (text) => void risks.add(text),
   }
   for (const service of leaving) checkService(planning, service)
   const moving = leaving.filter((service) => !isTraefik(service) && !isJob(service))
@@ -42,7 +41,18 @@ export function planMigration(input: MigrationInput): MigrationPlan {
   const files = planFiles(planning, specs, names)
   checkAccess(planning, moving)
   checkRoutes(planning, specs)
+  checkConsent(planning, names, [...risks])
   return { names, leaving, ...placed, networks, files, data, nodes, notes: [...notes], problems: [...problems] }
+}
+
+function checkConsent({ confirmed, note, refuse }: Planning, names: readonly string[], risks: readonly string[]): void {
+  const problem = describeInvalidConsent(confirmed)
+  if (problem !== undefined) refuse(problem)
+  const token = toConsentToken(names.toSorted().join(), risks)
+  for (const risk of risks) {
+    if (confirmed.includes(token)) note(risk)
+    else refuse(`${risk}; to accept that, add --confirm ${token}`)
+  }
 }
 
 function chooseNames({ survey, names, moved }: MigrationInput): readonly string[] {
@@ -86,7 +96,7 @@ function reportDifferences(
 ): void {
   for (const difference of differences) {
     const text = `${name}: ${difference.text}`
-    if (difference.kind === 'question') ask(`${name}.${difference.key}`, text)
+    if (difference.kind === 'question') ask(text)
     else if (difference.kind === 'refusal') refuse(text)
     else note(text)
   }
@@ -130,7 +140,7 @@ function planNetworks(planning: Planning, specs: readonly ServiceSpec[]): readon
     if (existing !== undefined) {
       if (existing.isUsed) note(`the network ${name} is shared with services that the new cluster has already`)
       if (request?.['Internal'] === true && !existing.isInternal)
-        ask(`${name}.internal`, `the network ${name} is internal in Docker, but not in the new cluster`)
+        ask(`the network ${name} is internal in Docker, but not in the new cluster`)
       return []
     }
     if (request?.['Driver'] === 'overlay' || request?.['Driver'] === 'bridge') return [{ ...request, Scope: 'swarm' }]

@@ -38,7 +38,7 @@ export interface MigrationInput {
   readonly copiesFolders: boolean
   /** Names and paths for which the user vouches: the new cluster has what is needed. */
   readonly kept: readonly string[]
-  /** The ids of the differences that the user accepts. */
+  /** The values of `--confirm`. */
   readonly confirmed: readonly string[]
   /** Missing if no route moves, and until Traefik has been read. */
   readonly routing?: RoutingFacts | undefined
@@ -48,6 +48,6 @@ export interface Planning extends MigrationInput {
   readonly leaving: readonly OldService[]
   readonly note: (text: string) => void
   readonly refuse: (text: string) => void
-  /** Refuses, unless the user has confirmed `id`. */
-  readonly ask: (id: string, text: string) => void
+  /** Refuses, unless the user has given the token for all such differences. */
+  readonly ask: (text: string) => void
 }

@@ -37,7 +37,7 @@ export function checkRoutes(planning: Planning, specs: readonly ServiceSpec[]): 
       routes.some((route) => route.source === source && route.problem !== '') ||
       source.declarations.routers.some(({ schemes }) => schemes.length === 0)
     for (const warning of warningsOf(source, routes)) {
-      if (hasBrokenRoute) ask(`${name}.routes`, `${name}: ${warning}`)
+      if (hasBrokenRoute) ask(`${name}: ${warning}`)
       else note(`${name}: ${warning}`)
     }
   }

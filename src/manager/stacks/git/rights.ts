@@ -17,7 +17,6 @@ import {
 import type { StackGitUpdate } from '../../../shared/api-types/git.ts'
 import { invalidArgument, permissionDenied } from '../../../shared/base/errors.ts'
 import { parseGitAddress } from '../../../shared/syntax/git-address.ts'
-import { requireTrustedVariables } from '../../control/variables.ts'
 import type { ReadView } from '../../store/index.ts'
 
 /** The defaults, and the most that a deployer may choose. */
@@ -68,12 +67,11 @@ const formatAddressFlag = ({ url, branch }: GitSource): string =>
   branch === '' ? `--git ${url}` : `--git ${url}#${branch}`
 
 /**
- * Checks that no choice of a deployer is left, before the releases get an admin's rights.
+ * Checks that no deployer has chosen the project, before the releases get an admin's rights. Each release asks about the variables.
  *
- * @throws invalid-argument `bad-repository`; failed-precondition `deployer-variables`
+ * @throws invalid-argument `bad-repository`
  */
 export function requireOnlyAdminsChoices(view: ReadView, source: GitSource): void {
-  requireTrustedVariables(view, source.id)
   if (source.projectAuthor === undefined) return
   const flags = [formatAddressFlag(source), ...source.files.map((file) => `-c ${file}`)]
   const problem = `${formatAuthor(view, source.projectAuthor)} has chosen the branch or the Compose files`

@@ -54,8 +54,7 @@ export const parseHostKey = (line: string): string | undefined => HOST_KEY.exec(
 /**
  * Returns the source with the new settings, and its old branches.
  *
- * @throws invalid-argument `bad-repository`, `bad-pattern`; permission-denied `not-granted`; failed-precondition
- * `deployer-variables`
+ * @throws invalid-argument `bad-repository`, `bad-pattern`; permission-denied `not-granted`
  */
 export function applySettings(context: SettingsContext, current: GitSource, update: StackGitUpdate): GitSource {
   const { view, user, random } = context

@@ -25,13 +25,14 @@ import { mayAuthorWrite, stackAccountId, UNKNOWN_AUTHOR, withAuthors } from '../
 import { conflict, failedPrecondition } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { toAuthorField } from '../../control/authors.ts'
-import { requireTrustedVariables } from '../../control/variables.ts'
+import { readVariableAuthors } from '../../control/variables.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { baseNameOf, FILE_KINDS, referencesOf, type PayloadKind } from './plan-files.ts'
 import type { ServicePlan } from './plan-services.ts'
 import { contentOf, isWrite, listReleases, releaseId } from './records.ts'
+import { askAboutVariableAuthors } from './variables/authors.ts'
 
 type Written = ReleaseService & { readonly spec: ServiceSpec }
 
@@ -48,13 +49,15 @@ interface Influence {
   readonly author: string
   /** Such as `its image app:1`. */
   readonly part: string
+  /** Differs if the author replaces the part by another one of the same name. */
+  readonly version?: string
 }
 
 /**
  * Asks the user about each service that has more rights than one of its authors. Returns the plan's services with their
  * authors. A confirmed part becomes the user's own, so nobody is asked twice.
  *
- * @throws failed-precondition `deployer-variables`, `deployer-inputs`; conflict `variables-changed`
+ * @throws failed-precondition `deployer-inputs`; conflict `variables-changed`
  */
 export function checkAuthors(check: AuthorCheck): readonly ReleaseService[] {
   const { draft, plan } = check
@@ -101,15 +104,15 @@ function requireOwnInputs({ draft, wanted, plan }: AuthorCheck): void {
  * machine. So it needs confirmed variables, whatever the result is.
  */
 function checkVariables(draft: Draft, written: readonly Written[]): void {
-  const { view, stack, deployerId } = draft.writer
+  const { view, deployerId } = draft.writer
   if (deployerId === ADMIN) {
     adoptDeployedVariables(draft)
-    requireTrustedVariables(view, stack)
+    askAboutVariableAuthors(draft)
     return
   }
   const isTrusted = (author: string): boolean =>
     !mayGain(draft, author) || written.every(({ spec }) => mayAuthorReach(view, author, spec))
-  requireTrustedVariables(view, stack, isTrusted)
+  askAboutVariableAuthors(draft, isTrusted)
 }
 
 /** Before level 8, deployers could set the variables of a `--git-admin` stack. Those with which it runs count as confirmed. */
@@ -141,12 +144,12 @@ function checkService(check: AuthorCheck, entry: Written): ServiceSpec {
   const basis = findBasis(check, entry)
   const authors = findAuthors(check, entry, basis)
   const paths = listKeptPaths(basis, spec)
-  const [image = ''] = (imagesIn(spec.task)[0] ?? '').split('@')
+  const [image = '', digest = ''] = (imagesIn(spec.task)[0] ?? '').split('@')
   const ofImage = authors.image.filter((author) => mayGain(draft, author) && !mayAuthorRun(view, author, spec))
   const ofPaths = authors.paths.filter((author) => mayGain(draft, author) && !mayAuthorReach(view, author, spec))
   const references = draft.isRollback ? listRedirectedReferences(draft, spec, basis) : []
   askAbout(draft, name, [
-    ...ofImage.map((author) => ({ author, part: `its image ${image}` })),
+    ...ofImage.map((author) => ({ author, part: `its image ${image}`, version: digest })),
     ...ofPaths.flatMap((author) => paths.map((path) => ({ author, part: `its mount of ${path}` }))),
     ...ofImage.flatMap((author) => references.map((part) => ({ author, part }))),
     ...checkTemplates(draft, entry),
@@ -169,8 +172,15 @@ function checkTemplates(draft: Draft, { name, spec, before }: Written): readonly
     const unproven = draft.kind === 'variables' ? listUnprovenParts(draft, author, { before, spec }) : []
     const isAllowed = mayAuthorWrite(view, author, service, { before, spec })
     const parts = isAllowed ? unproven : ['its variables, or what is made of them']
-    return parts.map((part) => ({ author, part }))
+    return parts.map((part) => ({ author, part, version: findValuesVersion(draft, author) }))
   })
+}
+
+/** Returns the version of the stack's variables if the author has chosen one of them, and otherwise ''. */
+function findValuesVersion({ writer: { view, stack } }: Draft, author: string): string {
+  const variables = view.get('stackVariables', stack)
+  if (variables === undefined || ![...readVariableAuthors(variables).values()].includes(author)) return ''
+  return String(variables.meta?.version)
 }
 
 /** Images are looked up, and networks created, with the user's permissions. Nodes find an image by its digest, whatever its name is. */
@@ -272,7 +282,7 @@ function checkFiles(
   for (const [author, own] of Map.groupBy(files, (file) => file.author ?? assumeAuthor(draft, kind, file, basis))) {
     if (!mayGain(draft, author) || mayAuthorReach(view, author, spec)) continue
     for (const file of own) {
-      influences.push({ author, part: `the content of its ${kind} ${nameOf(file)}` })
+      influences.push({ author, part: `the content of its ${kind} ${nameOf(file)}`, version: file.id })
       setFileAuthor(draft, kind, file, draft.writer.deployerId)
     }
   }
@@ -301,11 +311,9 @@ function setFileAuthor(draft: Draft, kind: PayloadKind, file: Config, author: st
 }
 
 function askAbout({ writer, questions }: Draft, service: string, influences: readonly Influence[]): void {
-  if (influences.length === 0) return
-  const clauses = [...Map.groupBy(influences, ({ author }) => author)].map(([author, own]) => {
+  for (const { author, part, version = '' } of influences) {
     const verb = author === UNKNOWN_AUTHOR ? 'may have chosen' : 'has chosen'
-    return `${formatAuthor(writer.view, author)} ${verb} ${own.map(({ part }) => part).join(' and ')}`
-  })
-  const Text = `${service} would have more rights than its authors: ${clauses.join('; ')}`
-  questions.push({ ID: `trust-deployer:${service}`, Text })
+    const Text = `${service} would have more rights than its authors: ${formatAuthor(writer.view, author)} ${verb} ${part}`
+    questions.push({ ID: `trust-deployer:${service}`, Text, facts: [author, part, version] })
+  }
 }

@@ -1,11 +1,12 @@
 /** What the parts of the planner collect while they change a draft of the store. */
 import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../../../proto/gen/objects.ts'
 import type { VariablesTarget } from '../../../../proto/gen/releases.ts'
-import type { ReleaseChange, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
+import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import { naming } from '../../../shared/base/errors.ts'
 import type { Actor } from '../../control/as-user.ts'
 import type { SamplesByNode } from '../../placement/index.ts'
 import { OverlapBudget } from '../../task-rules/overlap-budget.ts'
+import type { Risk } from './consent.ts'
 import type { VariableRecord } from './variables/record.ts'
 import { actorOf, type Writer } from './writes.ts'
 
@@ -34,7 +35,7 @@ export class Draft {
   readonly notes: string[] = []
   readonly changes: ReleaseChange[] = []
   readonly warnings: string[] = []
-  readonly questions: ReleaseQuestion[] = []
+  readonly questions: Risk[] = []
   readonly preparations: Preparation[] = []
   /** As in `ReleaseContent`. */
   readonly created: Reference[] = []

@@ -6,13 +6,7 @@ import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '.
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
-import {
-  conflict,
-  failedPrecondition,
-  invalidArgument,
-  notFound,
-  permissionDenied,
-} from '../../../shared/base/errors.ts'
+import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { startImages, listContextNeeds } from '../images/index.ts'
 import { nsToMs } from '../../task-rules/task-life.ts'
@@ -20,6 +14,7 @@ import type { CallContext } from '../../rpc/contract.ts'
 import { containIfNew } from '../../stack-settings.ts'
 import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
 import type { ClusterUsage } from '../../usage.ts'
+import { requireConsent } from './consent.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { goBack, stopWaiting } from './ending.ts'
 import { planRelease, type PlannedRelease } from './plan.ts'
@@ -209,7 +204,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     if (request.git) parts.recordRelease?.(view, request.git, Release.create(), [])
   })
   const planned = plan(parts, request, call)
-  requireConsent(planned, request)
+  requireConsent(planned.shown, request)
   if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
     await store.update((view) => renewVariables(view, stack, planned))
     return planned.number - 1
@@ -233,19 +228,6 @@ function requireNoRelease(view: ReadView, stack: string): void {
   const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
   const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is going back'
   throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)
-}
-
-function requireConsent({ shown }: PlannedRelease, { planDigest, confirmed }: ReleaseRequest): void {
-  if (planDigest !== '' && planDigest !== shown.Digest)
-    throw conflict(
-      'plan-changed',
-      'the stack has changed since the plan was made; look at the new plan, and deploy again',
-    )
-  const open = shown.Questions.filter(({ ID }) => !confirmed.includes(ID))
-  if (open.length === 0) return
-  const reasons = open.map(({ Text }) => Text).join('.\n')
-  const ids = `${open.map(({ ID }) => ID).join(' and ')} ${open.length === 1 ? 'was' : 'were'}`
-  throw failedPrecondition('not-confirmed', `${reasons}. Nothing was deployed, because ${ids} not confirmed`)
 }
 
 /** The same specs may come from other sources by now, or the release may be older than such records. */
@@ -286,6 +268,7 @@ function start(
     ...Release.create({ id: releaseId(stack, number), stack, number, origin, rollbackTo, user, deployerId, commit }),
     commitSubject: planned.commitSubject,
     commitAuthor: planned.commitAuthor,
+    acceptedRisks: planned.acceptedRisks,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,

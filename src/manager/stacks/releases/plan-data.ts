@@ -27,7 +27,7 @@ export interface DataFacts extends Pick<ReleaseRequest, 'confirmed' | 'emptyData
   readonly existing: readonly Service[]
 }
 
-/** Adds the questions. Returns the services with what the user has allowed. */
+/** Adds the questions. Returns the services as they are after the user's consent. */
 export function planData(
   draft: Draft,
   facts: DataFacts,
@@ -46,11 +46,9 @@ export function planData(
     const old = current ?? findPredecessor(facts, services, spec)
     const asked = old && askAboutSeparation(draft, facts, old, change)
     const hasPlaces = draft.writer.view.byName('service', name)[0]?.data !== undefined
-    // Without a question, the consent answers the refusal of a node. One for a folder of dumps gives no database up.
-    const isConfirmed = facts.confirmed.includes(toQuestionId(name)) && asked !== 'other-mounts'
-    const leavesData = hasPlaces && (isConfirmed || insists(facts))
-    const hasAgreed = facts.confirmed.includes(toQuestionId(name)) && (leavesData || asked !== undefined)
-    if (hasAgreed && !runsOnce(spec)) noteWayBack(draft, entry)
+    // Consent about a directory of dumps does not let the database start empty.
+    const leavesData = hasPlaces && asked === 'place'
+    if (asked !== undefined && !runsOnce(spec)) noteWayBack(draft, entry)
     return { ...entry, ...(leavesData && { leavesData }), ...(upgradedVolumeId && { upgradedVolumeId }) }
   })
   if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
@@ -66,9 +64,7 @@ interface Change {
   readonly isUpgrade: boolean
 }
 
-const toQuestionId = (name: string): string => `other-data:${name}`
-
-const insists = ({ target }: DataFacts): boolean => target?.$case === 'rollback' && target.value.olderDatabases
+const changesDatabases = ({ target }: DataFacts): boolean => target?.$case === 'rollback' && target.value.olderDatabases
 
 function noteWayBack({ writer: { view, stack }, notes }: Draft, { name, wasDatabase }: ReleaseService): void {
   const running = listReleases(view, stack).find(({ state }) => state === ReleaseState.COMPLETE)
@@ -118,8 +114,8 @@ function askAboutSeparation(
   const isEmpty: IsEmpty = (nodeId, source) =>
     facts.emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
-  // A rollback gives a database other files only if the user has asked for that with a flag.
-  if (loss !== undefined && draft.isRollback) return undefined
+  // Without that flag, a rollback gives a database other files only by restoring them.
+  if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
   const mounts = listLeftMounts(view, old, spec, isEmpty)
   const folder = findLeftFolder(view, old, spec, isEmpty)
   const clauses = [
@@ -137,7 +133,7 @@ function askAboutSeparation(
   if (clauses.length === 0) return undefined
   const advice = loss !== undefined && mayBeUpgrade(view, old, spec) ? UPGRADE_ADVICE : adviseOldName(old, spec)
   const Text = `${clauses.join('; ')}. The files stay there, but nothing copies them to the new place${draft.isRollback ? '' : advice}`
-  draft.questions.push({ ID: toQuestionId(name), Text })
+  draft.questions.push({ ID: `other-data:${name}`, Text })
   return loss === undefined && folder === undefined ? 'other-mounts' : 'place'
 }
 

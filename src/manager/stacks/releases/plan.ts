@@ -17,6 +17,7 @@ import type { ReadView } from '../../store/index.ts'
 import { describeStranding } from '../../volumes/index.ts'
 import { restoresData } from '../../../shared/api-types/release-texts.ts'
 import { checkAuthors } from './authors.ts'
+import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
@@ -43,7 +44,7 @@ const MAX_DEPENDENCIES = 2_000
 
 export interface PlannedRelease extends Pick<
   Release,
-  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor'
+  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor' | 'acceptedRisks'
 > {
   readonly number: number
   readonly rollbackTo: number
@@ -86,6 +87,7 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   if (target.$case === 'wanted') {
     const wanted = knowsProjects(view) ? target.value : { ...target.value, ...NO_PROJECT }
     draft.warnings.push(...planDefaultContainment(view, stack))
+    draft.questions.push(...wanted.questions.map(({ id, text }) => ({ ID: id, Text: text })))
     planVariables(draft, wanted)
     return planStack(draft, request, wanted, 0)
   }
@@ -119,7 +121,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     kind === StepKind.UPDATE ? (findService(view, stack, name)?.id ?? []) : [],
   )
   draft.warnings.push(...checkRoutes(), ...routeWarnings(view, ...updated))
-  const { changes: Changes, questions: Questions, created, obsolete, preparations, restored, notes } = draft
+  const { changes: Changes, created, obsolete, preparations, restored, notes } = draft
   const content = withVariables(draft, {
     ...ReleaseContent.create(),
     ...{ services, networks: listNetworks(view, services), sources: wanted.sources, created, obsolete },
@@ -134,8 +136,10 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
       `the specs and files of a release may have ${MAX_CONTENT_BYTES >> 10} KiB; ${advice}`,
     )
   }
+  const { missingToken: Token, acceptedRisks } = planConsent(view, request, draft.questions)
+  const Questions = draft.questions.map(({ ID, Text }) => ({ ID, Text }))
   const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
-  const shown = { Digest, Changes, Warnings: [...new Set([...draft.warnings, ...draft.notes])], Questions }
+  const shown = { Digest, Changes, Warnings: [...new Set([...draft.warnings, ...draft.notes])], Questions, Token }
   return {
     number,
     rollbackTo,
@@ -143,6 +147,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
     commitSubject: wanted.commitSubject,
     commitAuthor: wanted.commitAuthor,
     shown,
+    acceptedRisks,
     preparations,
     builds,
     content,
@@ -211,8 +216,11 @@ export function listNetworks(view: ReadView, services: readonly ReleaseService[]
 
 /** The orchestrator stops a task that must leave its node, also if its data cannot follow. */
 function askAboutStrandedVolumes({ writer, questions }: Draft, services: readonly ReleaseService[]): void {
-  for (const { name, before } of services) {
+  for (const { name, before, spec } of services) {
     const cause = describeStranding(writer.view, before, writer.nowMs)
-    if (cause !== undefined) questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}` })
+    if (cause === undefined) continue
+    // The cause may name free space.
+    const facts = spec?.task?.placement?.constraints ?? []
+    questions.push({ ID: `stranded:${name}`, Text: `${name} would be down, because ${cause}`, facts })
   }
 }

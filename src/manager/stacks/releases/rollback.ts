@@ -51,7 +51,12 @@ export function planRollback(draft: Draft, request: RollbackTarget): Rollback {
       target,
       'it differs only in the values of variables; add --old-variables to get these back, or name another release',
     )
-  const entries = request.olderDatabases ? restored : keepDatabases(draft, target, keepDatabaseFiles(draft, restored))
+  const entries = planDatabases(
+    draft,
+    target,
+    request.olderDatabases ? restored : keepDatabaseFiles(draft, restored),
+    request,
+  )
   askAboutIncomplete(draft, target)
   if (number === 0) askAboutSecondStep(draft, target)
   const images = entries.flatMap(({ spec }) => imagesIn(spec.task))
@@ -116,7 +121,7 @@ function askAboutSecondStep({ writer: { view, stack }, questions }: Draft, targe
     ? `has not completed, and ${stack} already runs release ${running.number} again`
     : 'has changed only secrets, which no rollback takes back'
   const Text = `release ${newest.number} ${why}. This rollback goes further back, to release ${target.number}`
-  questions.push({ ID: 'further-back', Text })
+  questions.push({ ID: 'further-back', Text, facts: [target.number] })
 }
 
 function chooseTarget(draft: Draft, number: number): Release {
@@ -199,8 +204,13 @@ function reportKept({ warnings }: Draft, { name }: Entry, risk: string): void {
   warnings.push(`the database ${name} stays as it is: ${risk}; --older-databases changes it too`)
 }
 
-/** Leaves each database as it is if the release had an older server, or one whose age cannot be told. */
-function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[]): readonly Entry[] {
+/** Leaves each database as it is if the release had an older server, or one of unknown age. With `olderDatabases`, it asks instead. */
+function planDatabases(
+  draft: Draft,
+  target: Release,
+  entries: readonly Entry[],
+  { olderDatabases }: RollbackTarget,
+): readonly Entry[] {
   const { view, stack } = draft.writer
   const running = listServices(view, stack).flatMap(({ spec }) => spec ?? [])
   // A database that was removed since has left its files.
@@ -219,6 +229,10 @@ function keepDatabases(draft: Draft, target: Release, entries: readonly Entry[])
     if (last === undefined || !isOther(last) || compareImages(entry.spec, last) === 'newer') return entry
     if (returnsToItsFiles(view, entry.spec, last)) return entry
     const risk = `${formatImage(entry.spec)} may not be able to read files that ${formatImage(last)} has opened`
+    if (olderDatabases) {
+      draft.questions.push({ ID: `older-database:${entry.name}`, Text: `${entry.name}: ${risk}, and may corrupt them` })
+      return entry
+    }
     if (nameOf({ spec: last }) !== entry.name || !running.includes(last))
       throw refuse(target, `${risk}; --older-databases starts ${entry.name} all the same`)
     reportKept(draft, entry, risk)

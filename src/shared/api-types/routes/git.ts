@@ -3,7 +3,7 @@ import * as z from 'zod/mini'
 import { FLAG, INTEGER, TEXT, TEXT_MAP, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 /** They are stored with a branch. */
-const QUESTION_IDS = z.array(TEXT.check(z.maxLength(200))).check(z.maxLength(10))
+const CONSENTS = z.array(TEXT.check(z.maxLength(200))).check(z.maxLength(10))
 
 export const PreviewOptions = z.object({
   /** For names of branches. `*` matches slashes too. */
@@ -44,7 +44,7 @@ export const StackGitUpdate = z.strictObject({
   /** Deploys the newest commit of the stack or preview, also if it was deployed before. */
   Redeploy: z.optional(FLAG),
   /** As in the request for a release, but for the next release only. */
-  Confirmed: z.optional(QUESTION_IDS),
+  Confirmed: z.optional(CONSENTS),
   RotateWebhook: z.optional(FLAG),
 })
 export type StackGitUpdate = Infer<typeof StackGitUpdate>

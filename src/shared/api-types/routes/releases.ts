@@ -32,8 +32,17 @@ export const StackSpecs = z.object({
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
+/** A risk that needs the user's consent, such as starting an older database on newer files. */
+export const ReleaseQuestion = z.object({
+  /** Its kind and its object, for programs. It accepts nothing: see `Token`. */
+  ID: TEXT,
+  /** Says what would happen, and why that may be wrong. */
+  Text: TEXT,
+})
+export type ReleaseQuestion = Infer<typeof ReleaseQuestion>
+
 export const ReleaseOptions = z.object({
-  /** The `ID` of each of the plan's `Questions` to which the user has said yes. A release with an open one is refused. */
+  /** The plan's `Token`, if the user accepts its risks. `local-variables` accepts that one risk, and `upgrade-database` starts an upgrade. */
   Confirmed: z.optional(TEXTS),
   /** The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another. */
   PlanDigest: z.optional(TEXT),
@@ -213,6 +222,8 @@ export const ReleaseRequest = z.object({
   /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. Another user's inputs start no build. */
   InputsFrom: z.optional(z.int()),
   DataChecks: z.optional(z.array(DataCheck).check(z.maxLength(MAX_DATA_CHECKS))),
+  /** The risks that the client has found in the Compose files. The plan lists them with its own. */
+  Questions: z.optional(z.array(ReleaseQuestion).check(z.maxLength(1_000))),
 })
 export type ReleaseRequest = Infer<typeof ReleaseRequest>
 
@@ -278,14 +289,6 @@ export const ReleaseChange = z.object({
 })
 export type ReleaseChange = Infer<typeof ReleaseChange>
 
-/** Something that the release does only if the user insists, such as starting an older database on newer files. */
-export const ReleaseQuestion = z.object({
-  ID: TEXT,
-  /** Says what would happen, and why that may be wrong. */
-  Text: TEXT,
-})
-export type ReleaseQuestion = Infer<typeof ReleaseQuestion>
-
 /** What a release would do. A release that would be refused has no plan: the route answers with the refusal. */
 export const ReleasePlan = z.object({
   Digest: TEXT,
@@ -294,6 +297,8 @@ export const ReleasePlan = z.object({
   /** Sentences for the user, such as that a service is no longer in the file. */
   Warnings: TEXTS,
   Questions: z.array(ReleaseQuestion),
+  /** Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no further consent. */
+  Token: z.optional(TEXT),
 })
 export type ReleasePlan = Infer<typeof ReleasePlan>
 

@@ -11,7 +11,7 @@ import { loadComposeFiles, type ComposeFile, type Variables } from '../load.ts'
 import { isSame } from '../meanings.ts'
 import { listed, withoutPath } from '../merge.ts'
 import { locate } from '../places.ts'
-import { toRelease, type ProjectRelease } from '../release.ts'
+import { toRelease, type ProjectRelease, formatOmittedChange } from '../release.ts'
 import type { RunningStack } from '../running.ts'
 import { checkShape } from '../schema.ts'
 import { withPatch } from '../spec-patch.ts'
@@ -53,10 +53,7 @@ export function toApplication(stack: string, pending: PendingSettings, running: 
       Configs: selectNewFiles('Config', Configs, Services),
       DataChecks: listNew(before.checks, after.checks),
     },
-    warnings: [
-      ...listNew(before.warnings, after.warnings),
-      ...after.questions.map(({ ID, Text }) => `${Text}: deploy it with --confirm ${ID}`),
-    ],
+    warnings: [...listNew(before.warnings, after.warnings), ...after.questions.map(formatOmittedChange)],
   }
 }
 

@@ -15,7 +15,6 @@ export interface ProjectOrder {
   /** The stack that follows the repository. */
   readonly owner: string
   readonly variables: Readonly<Record<string, string>>
-  readonly confirmed: readonly string[]
   readonly specs: StackSpecs
   readonly preview: PreviewOrder | undefined
 }

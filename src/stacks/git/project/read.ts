@@ -3,8 +3,8 @@ import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { serialize } from 'node:v8'
 import { hasCode, invalidArgument, messageOf } from '../../../shared/base/errors.ts'
-import { loadComposeFiles, type ComposeFile } from '../../../shared/compose/load.ts'
-import { toRelease, withContexts, type ProjectRelease } from '../../../shared/compose/release.ts'
+import { loadComposeFiles } from '../../../shared/compose/load.ts'
+import { toRelease, withContexts } from '../../../shared/compose/release.ts'
 import { toRunningStack } from '../../../shared/compose/running.ts'
 import { LocalTrees, type LocalObjects } from '../../file-trees/local.ts'
 import { addProjectPath } from '../../file-trees/project.ts'
@@ -52,7 +52,13 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const environment = preview ? toPreviewVariables(stack, preview) : {}
   const loaded = loadComposeFiles(order.files, { folder, environment, stackVariables })
   const file = preview ? toPreviewFile(loaded, stack, order.owner) : loaded
-  const { request, uploads, checks, warnings } = toConfirmedRelease(file, order)
+  const { request, uploads, checks, warnings } = toRelease(file, {
+    stack,
+    asks: true,
+    running: toRunningStack(order.specs),
+    isPreview: preview !== undefined,
+    variablesOf: toVariablesOf(order),
+  })
   const objects: LocalObjects = new Map()
   const local = new LocalTrees(objects)
   const trees = new Map<string, string>()
@@ -82,23 +88,4 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     warnings: warnings.map(withShortPaths),
     url: findUrl(whole, services),
   }
-}
-
-/** Nobody reads a warning of a release from git, so a change that needs consent must not just be left out. */
-function toConfirmedRelease(
-  file: ComposeFile,
-  { stack, owner, specs, confirmed, preview }: ProjectOrder,
-): ProjectRelease {
-  const release = toRelease(file, {
-    stack,
-    confirmed,
-    running: toRunningStack(specs),
-    isPreview: preview !== undefined,
-    variablesOf: toVariablesOf({ owner, preview }),
-  })
-  if (release.questions.length === 0) return release
-  const lines = release.questions.map(
-    ({ ID, Text }) => `${Text}: essaim stack update --redeploy --confirm ${ID} ${stack}`,
-  )
-  throw invalidArgument('unconfirmed', lines.join('\n'))
 }

@@ -13,7 +13,6 @@ const web = (sketch: ServiceSketch = {}) => toRequest({ services: { web: sketch 
 const withSecret = (secret: string, sketch: ServiceSketch = {}) =>
   toChangedRequest({ services: { web: { secret, ...sketch } } }, { externalSecrets: [`shop_${secret}`] })
 const questionsOf = ({ Questions }: ReleasePlan): string => Questions.map(({ Text }) => Text).join()
-const confirmed = ['trust-deployer:shop_web']
 
 test("a label on a deployer's secret does not lead an admin's rollback to the secret of another stack", async () => {
   const team = await Team.start()
@@ -36,15 +35,15 @@ test("a name in a deployer's release does not lead an admin's rollback into a la
 
 test("an admin's deployment needs confirmed variables, also if the deployer has removed them again", async () => {
   const team = await Team.start()
-  const refusal = { code: 'deployer-variables', message: /^user mallory has changed .*: PORT\./ }
+  const refusal = { code: 'not-confirmed', message: /^user mallory has changed .*: PORT\./m }
   await team.scene.deploy(web())
   await team.setVariables('mallory', { PORT: '02222' })
-  await assert.rejects(team.scene.plan(web({ port: 2222 })), refusal)
-  await team.scene.plan(toRollback(1))
+  await assert.rejects(team.scene.begin(web({ port: 2222 })), refusal)
+  assert.equal(questionsOf(await team.scene.plan(toRollback(1))), '')
   await team.setVariables('mallory', {}, ['PORT'])
-  await assert.rejects(team.scene.plan(web({ port: 2222 })), refusal)
+  await assert.rejects(team.scene.begin(web({ port: 2222 })), refusal)
   await team.setVariables('admin', {}, ['PORT'])
-  await team.scene.plan(web({ port: 2222 }))
+  await team.scene.begin(web({ port: 2222 }))
 })
 
 test("a request with a deployer's value is refused, although an admin has replaced that value since", async () => {
@@ -59,11 +58,11 @@ test("a request with a deployer's value is refused, although an admin has replac
 test("deployers share variables, but not with a service that needs a colleague's grant", async () => {
   const team = await Team.start()
   await team.setVariables('mallory', { RUN: 'id' })
-  await team.as('ann', (scene) => scene.plan(web()))
-  const planWithFolder = () => team.as('ann', (scene) => scene.plan(web({ folder: ANNS_FOLDER })))
-  await assert.rejects(planWithFolder(), { code: 'deployer-variables' })
-  await team.setVariables('ann', { RUN: 'id' })
-  await planWithFolder()
+  assert.equal(questionsOf(await team.as('ann', (scene) => scene.plan(web()))), '')
+  const withFolder = web({ folder: ANNS_FOLDER })
+  await team.as('ann', async (scene) => scene.deploy(await scene.accept(withFolder, 'deployer-variables')))
+  assert.equal(questionsOf(await team.as('ann', (scene) => scene.plan(withFolder))), '')
+  assert.match(questionsOf(await team.scene.plan(withFolder)), /user ann has changed these variables/)
 })
 
 test("a deployer's image keeps its author through an admin's deployments, until the admin confirms it once", async () => {
@@ -75,7 +74,7 @@ test("a deployer's image keeps its author through an admin's deployments, until 
     questionsOf(await team.scene.plan(web({ ...kept, folder: '/etc' }))),
     /user mallory has chosen its image app:mallory/,
   )
-  await team.scene.deploy({ ...web({ ...kept, folder: '/etc' }), confirmed })
+  await team.scene.deploy(await team.scene.accept(web({ ...kept, folder: '/etc' }), 'trust-deployer:shop_web'))
   assert.equal(questionsOf(await team.scene.plan(web({ ...kept, folder: '/root' }))), '')
 })
 
@@ -100,7 +99,7 @@ test("a secret without an author counts as a deployer's, until an admin confirms
     questionsOf(await team.scene.plan(request)),
     /a deployer may have chosen the content of its secret shop_key/,
   )
-  await team.scene.deploy({ ...request, confirmed })
+  await team.scene.deploy(await team.scene.accept(request, 'trust-deployer:shop_web'))
   await team.scene.remove('shop_web')
   assert.equal(questionsOf(await team.scene.plan(request)), '')
 })
@@ -114,7 +113,7 @@ test('after the upgrade, a stack with --git-admin deploys again with what it run
   await team.forgetAuthors()
   const source = GitSource.create({ id: 'shop', adminRights: true, branches: [{ stack: 'shop', release: 2 }] })
   await team.scene.write((view) => view.create('gitSource', source))
-  await assert.rejects(team.scene.plan(version('app:2')), { code: 'deployer-variables' })
+  await assert.rejects(team.scene.begin(version('app:2')), { code: 'not-confirmed' })
   // An earlier build has made this release from git with the variable.
   await team.scene.run(1_000)
   await team.scene.write((view) => {

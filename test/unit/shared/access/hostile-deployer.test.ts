@@ -147,7 +147,7 @@ test("a deployer cannot take a port back while an admin's release is on its way 
   } as const
   const bank = toRequest({ name: 'bank', services })
   await assert.rejects(scene.ask(ControlService.createRelease, bank), { code: 'not-confirmed' })
-  await scene.ask(ControlService.createRelease, { ...bank, confirmed: ['take-from:shop_web'] })
+  await scene.ask(ControlService.createRelease, await scene.accept(bank, 'take-from:shop_web'))
   await assert.rejects(
     asDeployer(scene, () => scene.plan(shop)),
     /another stack is about to use it/,

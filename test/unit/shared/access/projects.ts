@@ -50,11 +50,11 @@ export function toDeployment(team: Team, project: Project, more: SentRelease = {
 }
 
 /** Does what the client and essaimd do for `stack env apply`. */
-export async function toApply({ scene }: Team, ...confirmed: readonly string[]): Promise<ReleaseRequest> {
+export async function toApply({ scene }: Team): Promise<ReleaseRequest> {
   const selector = { stack: 'shop', number: 0, user: '' }
   const { json } = await scene.ask<ReleaseReply>(ControlService.getPendingVariables, selector)
   const { Settings } = JSON.parse(json) as { Settings?: PendingSettings }
-  if (Settings === undefined) return { ...APPLY, confirmed }
+  if (Settings === undefined) return APPLY
   const specs = [...scene.view.list('service')].map(({ spec }) => serviceSpecToJson(spec!))
   const networks = [...scene.view.list('network')].map(({ id, spec }) => ({
     Id: id,
@@ -66,7 +66,6 @@ export async function toApply({ scene }: Team, ...confirmed: readonly string[]):
   const proofs = ['app:1', 'app:2', 'app:3'].map((image) => ({ author: 'mallory', image }))
   return {
     ...APPLY,
-    confirmed,
     target: { $case: 'variables', value: { changed, proofs, settingsDigest: Settings.Digest } },
   }
 }

@@ -259,7 +259,7 @@ test("an admin's consent lets a worker's volume into a service that excludes it,
     Questions.map(({ ID }) => ID),
     ['trust-node:vault_home'],
   )
-  await scene.begin({ ...toRequest(world.toVault(false)), confirmed: ['trust-node:vault_home'] })
+  await scene.begin(await scene.accept(toRequest(world.toVault(false)), 'trust-node:vault_home'))
   await world.settle()
   assert.ok(world.hasPlantedData())
   assert.deepEqual((await scene.plan(world.toVault(false))).Questions, [])

@@ -200,6 +200,10 @@ describe('a running service keeps its meaning', () => {
       assert.deepEqual(after(kept), before)
       assert.equal(kept.questions.length, 1)
       const confirmed = release(text, { running: before, confirmed: kept.questions.map(({ ID }) => ID) })
+      assert.deepEqual(release(text, { running: before, asks: true }).request, {
+        ...fresh.request,
+        Questions: kept.questions,
+      })
       assert.deepEqual([confirmed.request, confirmed.questions], [fresh.request, []])
     })
   }
@@ -252,7 +256,7 @@ describe('a running service keeps its meaning', () => {
     )
     const text = web(`ports: [80]\n${ROUTE}`)
     const running = afterSwarm(web(`deploy:\n  ${ROUTE.replace('a.org', 'b.org')}`))
-    assert.throws(() => release(text, { running }), /runs with routes .* --confirm web\.labels/)
+    assert.throws(() => release(text, { running }), /runs with routes .* run "essaim stack deploy"/)
     assert.deepEqual(release(text, { running, confirmed: ['web.labels'] }).request, release(text).request)
   })
 

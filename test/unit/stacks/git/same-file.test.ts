@@ -73,7 +73,6 @@ for (const preview of [undefined, PREVIEW]) {
         stack: 'shop',
         owner: 'shop',
         variables: {},
-        confirmed: [],
         specs: { Specs, EarlierSpecs: Specs, Volumes: [], Networks: [] },
         preview,
       })

@@ -1,7 +1,7 @@
 /** The leader's rules for the settings of a repository that several users change. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { Release, StackVariables, StoredUser, type UserSpec } from '../../../../proto/gen/objects.ts'
+import { Release, StoredUser, type UserSpec } from '../../../../proto/gen/objects.ts'
 import type { StackGitUpdate } from '../../../../src/shared/api-types/git.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
@@ -72,7 +72,7 @@ test("a deployer's consent does not count after the releases get an admin's righ
   await change('', { URL })
   const result = { $case: 'listing', value: { branch: 'main', heads: { main: 'a'.repeat(40) } } } as const
   await handlers.recordGitResult({ stack: 'shop', revision: source().revision, result, hostKey: '' }, call)
-  await change('mallory', { Redeploy: true, Confirmed: ['trust-deployer:shop_app'] })
+  await change('mallory', { Redeploy: true, Confirmed: ['a'.repeat(24)] })
   assert.equal(source().branches[0]?.confirmed.length, 1)
   await change('', { AdminRights: true })
   assert.deepEqual(source().branches[0]?.confirmed, [])
@@ -100,17 +100,12 @@ test('the leader refuses a malformed change, and does not quote it', async (t) =
 })
 
 test("--git-admin gives no rights to a deployer's branch, files or variables", async (t) => {
-  const { change, store } = await startScene(t)
+  const { change } = await startScene(t)
   await change('', { URL })
   await change('mallory', { URL: URL.replace('main', 'evil'), Files: ['evil.yaml'] })
   await assert.rejects(change('', { AdminRights: true }), /user mallory has chosen .*#evil -c evil\.yaml/)
   await assert.rejects(change('', { AdminRights: true, URL }), /#main -c evil\.yaml/)
   await change('', { URL, Files: [] })
-  await store.update((view) =>
-    view.create('stackVariables', StackVariables.create({ id: 'shop', changedByDeployers: ['PORT'] })),
-  )
-  await assert.rejects(change('', { AdminRights: true }), { code: 'deployer-variables' })
-  await store.update((view) => view.remove('stackVariables', 'shop'))
   await change('', { AdminRights: true })
 })
 

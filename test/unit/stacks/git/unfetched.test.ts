@@ -46,7 +46,6 @@ for (const [use, refusal, ignored = ''] of [
       stack: 'shop',
       owner: 'shop',
       variables: {},
-      confirmed: [],
       specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], WholeContexts: [] },
       preview: undefined,
     })

@@ -7,7 +7,6 @@ import { ADMIN, imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { describeUnused, formatNames } from '../../../../shared/api-types/stack-variables.ts'
 import { conflict, failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
-import { requireTrustedVariables } from '../../../control/variables.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../volumes/index.ts'
 import { imageOf } from '../databases.ts'
@@ -15,6 +14,7 @@ import type { Draft } from '../draft.ts'
 import { contentOf, listReleases, listServices } from '../records.ts'
 import { describeProject, withNetworkNames } from '../rollback.ts'
 import { withContainer } from '../specs.ts'
+import { askAboutVariableAuthors } from './authors.ts'
 import { VariableChange } from './change.ts'
 import { listFiles, planPayloads, withKeptFiles, withPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
@@ -33,7 +33,7 @@ interface Subject {
 }
 
 /**
- * @throws failed-precondition `needs-deployment`, `deployer-variables`; conflict `variables-changed`;
+ * @throws failed-precondition `needs-deployment`; conflict `variables-changed`;
  * invalid-argument `compose-file`, `bad-release`
  */
 export function planApplication(draft: Draft, target: VariablesTarget): WantedStack {
@@ -42,9 +42,9 @@ export function planApplication(draft: Draft, target: VariablesTarget): WantedSt
   const record = readRecord(content)
   if (record === undefined || listServices(view, stack).length === 0)
     throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
-  if (deployerId === ADMIN) requireTrustedVariables(view, stack)
   const { changed: sent = WantedStack.create() } = target
   const settings = planSettings(draft, record, target)
+  if (deployerId === ADMIN) askAboutVariableAuthors(draft)
   const subjects = listSubjects(draft, content, record, sent)
 
   const change = new VariableChange(draft, record, record.Sources)
@@ -106,7 +106,7 @@ function planSettings(draft: Draft, record: VariableRecord, target: VariablesTar
   const undone = change.names.filter((name) => record.undone?.[name] === hashValue(change.after.get(name) ?? ''))
   if (undone.length > 0) {
     const Text = `a rollback has returned to earlier values of ${formatNames(undone)}, and this would bring the newer ones back. To keep what runs, store its values with "essaim stack env set ${stack} NAME=value"`
-    draft.questions.push({ ID: 'undone-variables', Text })
+    draft.questions.push({ ID: 'undone-variables', Text, facts: undone.toSorted() })
   }
   return change
 }

@@ -9,6 +9,7 @@ import {
   toFileKey,
 } from '../../../../shared/api-types/stack-variables.ts'
 import type { ReleaseVariables } from '../../../../shared/api-types/stack-variables.ts'
+import { LOCAL_VARIABLES } from '../../../../shared/base/consent.ts'
 import type { Draft } from '../draft.ts'
 import { listServices, MAX_CONTENT_BYTES } from '../records.ts'
 import { findRunningContent, hashValue, readRecord, readStored, type VariableRecord } from './record.ts'
@@ -66,7 +67,7 @@ function askAboutLocalValues(draft: Draft, record: VariableRecord, running: Vari
   // Without a record, nobody knows which of them the services have already.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
   if (isComparable && Object.keys(readStored(view, stack)).length > 0)
-    draft.questions.push({ ID: 'local-variables', Text })
+    draft.questions.push({ ID: LOCAL_VARIABLES, Text, facts: changed.toSorted() })
   else draft.warnings.push(Text)
 }
 
@@ -96,5 +97,5 @@ function listEmptied({ Empty, Sources }: VariableRecord, running: VariableRecord
 export function askAboutEmptyValues({ questions, writer }: Draft, names: readonly string[]): void {
   if (names.length === 0) return
   const Text = `these variables had a value, and would be empty: ${formatNames(names)}. Set them with "essaim stack env set ${writer.stack} NAME=value"`
-  questions.push({ ID: 'empty-variables', Text })
+  questions.push({ ID: 'empty-variables', Text, facts: names.toSorted() })
 }

@@ -101,7 +101,8 @@ test('a failed point does not stop a rollback of code, even if a label requires 
   await scene.deploy(version(1, { db: { ...labelled('required')['db'], image: 'postgres:16.9' } }))
   isFull = true
   const target = { $case: 'rollback', value: { number: 1, olderDatabases: true } } as const
-  const { State, Notes } = await scene.deploy(ReleaseRequest.create({ stack: 'shop', target }))
+  const request = await scene.accept(ReleaseRequest.create({ stack: 'shop', target }), 'older-database:shop_db')
+  const { State, Notes } = await scene.deploy(request)
   assert.equal(State, 'complete')
   assert.match(Notes.join(), /shop_db got no restore point, because its disk is full/)
 })

@@ -28,15 +28,15 @@ for (const [what, earlier] of [
     const scene = await ReleaseScene.start()
     await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
     const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
-    await scene.deploy({ ...toRequest({ services }), confirmed: ['other-data:shop_db'] })
+    await scene.deploy(await scene.accept(toRequest({ services }), 'other-data:shop_db'))
     const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
     scene.withFiles.add('/srv/files')
     const { Warnings, Questions } = await scene.plan(toRollback(1))
-    await scene.deploy({ ...toRollback(1), confirmed: ['other-data:shop_web'] })
+    await scene.deploy(await scene.accept(toRollback(1), 'other-data:shop_web'))
     assert.deepEqual(folders(), ['/srv/db'])
     assert.match(Warnings.join(), /the database shop_db stays as it is/)
     assert.match(Questions[0]?.Text ?? '', /shop_web would no longer have the files of \/srv\/files/)
-    await scene.deploy(toRollback(1, true))
+    await scene.deploy(await scene.accept(toRollback(1, true), 'other-data:shop_db'))
     assert.notDeepEqual(folders(), ['/srv/db'])
   })
 
@@ -44,7 +44,7 @@ test('a rollback to a release that has failed needs consent, because people name
   const scene = await withShop()
   await scene.deploy(shop('app:2', { migrate: { exits: 1 } }))
   await assert.rejects(scene.begin(toRollback(2)), { code: 'not-confirmed', message: /release 2 has failed/ })
-  assert.equal((await scene.deploy({ ...toRollback(2), confirmed: ['incomplete-release'] })).State, 'complete')
+  assert.equal((await scene.deploy(await scene.accept(toRollback(2), 'incomplete-release'))).State, 'complete')
 })
 
 test('a rollback to an image of another registry has the login for it', async () => {
@@ -183,7 +183,7 @@ test('a release that would start a database on another volume needs consent', as
   const scene = await withShop()
   const renamed = shop('app:1', { db: { folder: '/srv/postgres' } })
   await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
-  assert.equal((await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_db'] })).State, 'complete')
+  assert.equal((await scene.deploy(await scene.accept(toRequest(renamed), 'other-data:shop_db'))).State, 'complete')
 })
 
 test('--prune first removes the old database, for which the renamed one has waited since an earlier release', async () => {
@@ -202,7 +202,7 @@ for (const prune of [true, false])
     await scene.deploy({ services: { db: { image: 'postgres:16', folder: '/srv/db' } } })
     const renamed = { prune, services: { postgres: { image: 'postgres:16', folder: '/srv/postgres' } } }
     await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /without its data in \/srv\/db/ })
-    await scene.deploy({ ...toRequest(renamed), confirmed: ['other-data:shop_postgres'] })
+    await scene.deploy(await scene.accept(toRequest(renamed), 'other-data:shop_postgres'))
     assert.equal((await scene.deploy(renamed)).State, 'complete')
   })
 
@@ -240,5 +240,5 @@ test('renaming any service together with its folder needs consent once that fold
   const renamed = { prune: true, services: { site: { folder: '/srv/site' } } }
   assert.deepEqual((await scene.plan(renamed)).Questions, [])
   scene.withFiles.add('/srv/web')
-  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /other-data:shop_site/ })
+  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /shop_site could leave node/ })
 })

@@ -205,7 +205,7 @@ test('a database with a new image stays when the rest goes back', async () => {
   )
   await assert.rejects(scene.begin(shop('app:1')), { code: 'not-confirmed' })
   assert.equal(
-    (await scene.deploy({ ...toRequest(shop('app:1')), confirmed: ['older-database:shop_db'] })).State,
+    (await scene.deploy(await scene.accept(toRequest(shop('app:1')), 'older-database:shop_db'))).State,
     'complete',
   )
 })

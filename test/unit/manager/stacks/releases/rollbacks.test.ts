@@ -71,7 +71,7 @@ test('a rollback starts no older database, unless the user insists', async () =>
     scene.plan(toRollback(1)),
     /postgres:16 may not be able to read files that postgres:17 has opened/,
   )
-  await scene.deploy(toRollback(1, true))
+  await scene.deploy(await scene.accept(toRollback(1, true), 'older-database:shop_db'))
   assert.equal(scene.imageOf('shop_db'), 'postgres:16')
 })
 
@@ -144,10 +144,9 @@ test('a host is taken while a release has yet to give it to a service, or may gi
   )
   await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
   await scene.run(90_000)
-  const moving = await scene.begin({
-    ...toRequest({ services: { web: { image: 'app:2', host: 'new.test' } } }),
-    confirmed: ['lost-domain:shop.test'],
-  })
+  const moving = await scene.begin(
+    await scene.accept({ services: { web: { image: 'app:2', host: 'new.test' } } }, 'lost-domain:shop.test'),
+  )
   await scene.run(3_000)
   await assert.rejects(scene.plan(site('staging', 'shop.test')), { code: 'route-conflict' })
   await scene.end(moving)

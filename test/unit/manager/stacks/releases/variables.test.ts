@@ -10,8 +10,8 @@ import { toRollback } from '../../../../sim/release-scene.ts'
 import { Team, wantedBy } from '../../../shared/access/team.ts'
 import { APPLY, convert, toApply, toDeployment, type Project, type Texts } from '../../../shared/access/projects.ts'
 
-const apply = async (team: Team, ...confirmed: readonly string[]) =>
-  team.scene.deploy(await toApply(team, ...confirmed))
+const apply = async (team: Team, ...risks: readonly string[]) =>
+  team.scene.deploy(await team.scene.accept(await toApply(team), ...risks))
 const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
 const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
 const listQuestions = async ({ scene }: Team, request: ReleaseRequest) =>
@@ -333,7 +333,7 @@ test("a deployer's templates and values get no rights of an admin who applies va
   await deploy(team, { services })
   await deploy(team, { services: { web: { ...services.web, image: 'app:2' } } })
   await team.setVariables('mallory', { KEY: 'mallory' })
-  await assert.rejects(team.scene.plan(APPLY), { code: 'deployer-variables' })
+  assert.deepEqual(await listQuestions(team, APPLY), ['deployer-variables'])
   assert.deepEqual(await listQuestions(team, toRollback(0)), ['trust-deployer:shop_web'])
 
   // She deploys another service, with a record that speaks of the admin's.

@@ -1,0 +1,66 @@
+/** The one question before a release. A script answers it with the plan's token. */
+import { restoresData } from '../../shared/api-types/release-texts.ts'
+import { asksAboutVariables, type ReleaseOptions, type ReleasePlan } from '../../shared/api-types/releases.ts'
+import { formatUnconfirmed } from '../../shared/api-types/stack-variables.ts'
+import { describeInvalidConsent, isConsentToken, LOCAL_VARIABLES } from '../../shared/base/consent.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import type { Cli, OptionValues } from '../command.ts'
+import { confirmed } from '../confirm.ts'
+import { formatChanges, toLines } from '../output/releases.ts'
+import { quoted } from '../transport.ts'
+import { readConsents } from './options.ts'
+import { readStackVariables } from './variables.ts'
+
+/**
+ * Shows the plan's risks, and asks at a terminal. Returns the fields that bind the release to the answer.
+ *
+ * @throws failed-precondition `unconfirmed`, `feature-level`; invalid-argument `bad-consent`
+ */
+export async function askForConsent(
+  cli: Cli,
+  stack: string,
+  plan: ReleasePlan,
+  options: OptionValues,
+): Promise<ReleaseOptions> {
+  const given = readConsents(options)
+  const { Token: token = '', Questions } = plan
+  const replacesData = options['data'] === true
+  if (replacesData) requireDataSupport(plan, options)
+  if (token !== '') cli.stderr.write(toLines(Questions.map(({ Text }) => Text)))
+
+  const tokens = token === '' ? given.filter(isConsentToken) : [token]
+  const command = formatCommand(cli.argv, [...given.filter((each) => each === LOCAL_VARIABLES), ...tokens])
+  const advice = `Nothing was changed. ${token === '' ? 'Run' : 'To accept these risks, run'}:\n  ${command}`
+  const problem = describeInvalidConsent(given)
+  if (problem !== undefined) throw invalidArgument('bad-consent', `${problem}. ${advice}`)
+  if (token !== '' && given.some(isConsentToken))
+    cli.stderr.write('The token in --confirm is for other risks, or a release has completed since.\n')
+
+  // The replaced data is kept, so a script needs no consent for that.
+  const asksAboutData = replacesData && cli.stdin.isTTY && options['yes'] !== true
+  const isAccepted = (token === '' && !asksAboutData) || (await askAtTerminal(cli, stack, plan, asksAboutData))
+  if (!isAccepted) throw failedPrecondition('unconfirmed', token === '' ? 'Nothing was changed' : advice)
+  return { Confirmed: [...new Set([...given, ...tokens])], ...(replacesData && { PlanDigest: plan.Digest }) }
+}
+
+async function askAtTerminal(cli: Cli, stack: string, plan: ReleasePlan, asksAboutData: boolean): Promise<boolean> {
+  if (!cli.stdin.isTTY) return false
+  // If a value has changed since the plan, the token is no longer valid.
+  if (asksAboutVariables(plan)) cli.stdout.write(toLines(formatUnconfirmed(await readStackVariables(cli, stack))))
+  const loss = 'The stack will no longer have what was written since then (--keep VOLUME leaves one as it is).'
+  return await confirmed(cli, asksAboutData ? `${formatChanges(plan.Changes)}${loss} Continue?` : 'Continue?')
+}
+
+/** An earlier version ignores the fields `Data` and `Keep`. */
+function requireDataSupport(plan: ReleasePlan, options: OptionValues): void {
+  const kept = (options['keep'] as string[] | undefined) ?? []
+  if (!restoresData(plan) || plan.Changes.some(({ Kind, Name }) => Kind === 'volume' && kept.includes(Name)))
+    throw failedPrecondition('feature-level', '--data needs a newer version of Essaim on the managers')
+}
+
+/** Returns the user's command with other values for `--confirm`. */
+function formatCommand(argv: readonly string[], consents: readonly string[]): string {
+  const kept = argv.filter((word, at) => !/^--(confirm(=.*)?)?$/.test(word) && argv[at - 1] !== '--confirm')
+  const words = ['essaim', ...kept, ...consents.flatMap((each) => ['--confirm', each])]
+  return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : quoted(word))).join(' ')
+}

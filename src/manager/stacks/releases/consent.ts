@@ -1,0 +1,60 @@
+/** One token accepts all risks of a plan, and nothing else. See docs/design/releases.md#consent. */
+import { ReleaseState } from '../../../../proto/gen/objects.ts'
+import type { ReleaseRequest } from '../../../../proto/gen/releases.ts'
+import type { ReleasePlan, ReleaseQuestion } from '../../../shared/api-types/releases.ts'
+import { describeInvalidConsent, LOCAL_VARIABLES, toConsentToken } from '../../../shared/base/consent.ts'
+import { conflict, failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
+import { CONSENT_LEVEL } from '../../../shared/base/feature-level.ts'
+import type { ReadView } from '../../store/index.ts'
+import { listReleases } from './records.ts'
+
+export interface Risk extends ReleaseQuestion {
+  /** What the token covers instead of the text. Needed if the text omits an object, or may differ in a retry. */
+  readonly facts?: readonly (string | number)[]
+}
+
+export interface Consent {
+  /** The token that the request lacks, or ''. */
+  readonly missingToken: string
+  /** For `Release.acceptedRisks`. */
+  readonly acceptedRisks: readonly string[]
+}
+
+const toDigest = ({ ID, Text, facts }: Risk): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
+
+export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest, risks: readonly Risk[]): Consent {
+  const open = risks.filter(({ ID }) => ID !== LOCAL_VARIABLES || !confirmed.includes(ID)).map(toDigest)
+  if (open.length === 0) return { missingToken: '', acceptedRisks: [] }
+
+  const releases = listReleases(view, stack)
+  const lastComplete = releases.find(({ state }) => state === ReleaseState.COMPLETE)?.number ?? 0
+  const toToken = (digests: readonly string[]): string => toConsentToken(`${stack}/${lastComplete}`, digests)
+  // A failed attempt may have settled some of its risks, as by taking a port. Its token still accepts the others.
+  const attempts = releases.filter(({ number }) => number > lastComplete).map(({ acceptedRisks }) => acceptedRisks)
+  const accepted = [open, risks.map(toDigest), ...attempts].find(
+    (digests) => confirmed.includes(toToken(digests)) && new Set(open).isSubsetOf(new Set(digests)),
+  )
+  if (accepted === undefined) return { missingToken: toToken(open), acceptedRisks: [] }
+  return { missingToken: '', acceptedRisks: (view.cluster()?.featureLevel ?? 0) >= CONSENT_LEVEL ? accepted : [] }
+}
+
+/** @throws conflict `plan-changed`; failed-precondition `not-confirmed`, with the fact `token`; invalid-argument `bad-consent` */
+export function requireConsent(
+  { Digest, Questions, Token }: ReleasePlan,
+  { planDigest, confirmed }: ReleaseRequest,
+): void {
+  if (planDigest !== '' && planDigest !== Digest)
+    throw conflict(
+      'plan-changed',
+      'the stack has changed since the plan was made; look at the new plan, and deploy again',
+    )
+  if (Token) {
+    const lines = [
+      `nothing was changed, because these risks need --confirm ${Token}:`,
+      ...Questions.map(({ Text }) => Text),
+    ]
+    throw failedPrecondition('not-confirmed', lines.join('\n'), { facts: { token: Token } })
+  }
+  const problem = describeInvalidConsent(confirmed)
+  if (problem !== undefined) throw invalidArgument('bad-consent', `${problem}; repeat the command without it`)
+}

@@ -1,0 +1,72 @@
+/** A token accepts the risks that were shown, and nothing else. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
+import { Team } from '../../../shared/access/team.ts'
+
+const REFUSAL = { code: 'not-confirmed' }
+const HOSTS = ['a', 'b', 'c']
+
+function toSite(hosts: readonly string[], { name = 'shop', image = 'app:1' } = {}) {
+  const rules = hosts.map((host) => [`traefik.http.routers.${name}-${host}.rule`, `Host(\`${host}.${name}\`)`] as const)
+  const labels = { ...Object.fromEntries(rules), [`traefik.http.services.${name}.loadbalancer.server.port`]: '80' }
+  return toRequest({ name, services: { web: { image, labels } } })
+}
+
+test('a token fits only its own stack and its own risks, at any time', async () => {
+  const scene = await ReleaseScene.start()
+  for (const name of ['shop', 'blog']) await scene.deploy(toSite(HOSTS, { name }))
+  const edit = fc.record({ name: fc.constantFrom('shop', 'blog'), hosts: fc.subarray(HOSTS, { maxLength: 2 }) })
+  await fc.assert(
+    fc.asyncProperty(edit, edit, async (shown, sent) => {
+      const { Token = '' } = await scene.plan(toSite(shown.hosts, shown))
+      await scene.run(1_000)
+      const request = { ...toSite(sent.hosts, sent), confirmed: [Token] }
+      if (JSON.stringify(shown) === JSON.stringify(sent)) assert.equal((await scene.plan(request)).Token, '')
+      else await assert.rejects(scene.begin(request), REFUSAL)
+    }),
+  )
+})
+
+test('a token that is left in a script does not accept the same risk again', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(toSite(['a', 'b']))
+  const accepted = await scene.accept(toSite(['a']), 'lost-domain:b.shop')
+  await scene.deploy(accepted)
+  await scene.deploy({ ...toSite(['a', 'b']), confirmed: accepted.confirmed })
+  await assert.rejects(scene.begin(accepted), REFUSAL)
+})
+
+test('a token stays valid for a retry, although the first attempt has settled one of its risks', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await scene.deploy(toSite(HOSTS))
+  await team.setVariables('mallory', { PORT: '1' })
+  const accepted = await scene.accept(
+    toSite(['a', 'b'], { image: 'app:2' }),
+    'deployer-variables',
+    'lost-domain:c.shop',
+  )
+  assert.equal((await scene.end(await scene.cancel(await scene.begin(accepted)))).State, 'cancelled')
+  await assert.rejects(scene.begin({ ...toSite(['a']), confirmed: accepted.confirmed }), REFUSAL)
+  assert.equal((await scene.deploy(accepted)).State, 'complete')
+})
+
+test("a token ends when a deployer changes a variable's value, and not when it sets the same one", async () => {
+  const team = await Team.start()
+  await team.setVariables('mallory', { PORT: '1' })
+  const accepted = await team.scene.accept(toSite([]), 'deployer-variables')
+  await team.setVariables('mallory', { PORT: '1' })
+  assert.equal((await team.scene.plan(accepted)).Token, '')
+  await team.setVariables('mallory', { PORT: '22' })
+  await assert.rejects(team.scene.begin(accepted), REFUSAL)
+})
+
+test('the id of a risk is an error, also if nothing is at risk', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(toSite(['a', 'b']))
+  const confirmed = ['lost-domain:b.shop']
+  await assert.rejects(scene.begin({ ...toSite(['a']), confirmed }), { ...REFUSAL, message: /--confirm \w{24}/ })
+  await assert.rejects(scene.begin({ ...toSite(HOSTS), confirmed }), { code: 'bad-consent' })
+})
