@@ -23,11 +23,14 @@ import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { findOpenPorts } from './open-ports.ts'
+import type { PortLookup } from './route-ports.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
 export interface ReleaseRouteDeps extends Pick<ServiceRouteDeps, 'control' | 'pinImages' | 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
   readonly peers: DataCheckDeps['peers']
+  /** Returns undefined if the image cannot be read. It checks no permission, so pin the image first. */
+  findExposedPorts(image: string, registryAuth: string, signal: AbortSignal): Promise<readonly string[] | undefined>
   /** Returns the cluster's level. A deployer's `control` may not read the cluster. */
   featureLevel(signal: AbortSignal): Promise<number>
   /** Returns a way to pin images with the permissions of each other author of the stack's variables, by author. */
@@ -300,7 +303,26 @@ async function pinAll(
   const unknown = new Set(pinned.flatMap((each) => each?.unknownImage ?? []))
   const doubts: string[] = []
   for (const image of unknown) doubts.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
-  return { services, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
+  const routed = await addRoutePorts(ctx, deps, { stack, existing, builds: wanted.builds }, services)
+  return { services: routed, warnings: [...pinned.flatMap((each) => each?.warnings ?? []), ...doubts] }
+}
+
+async function addRoutePorts(
+  { signal }: ReleaseCaller,
+  deps: ReleaseRouteDeps,
+  facts: Omit<PortLookup, 'findExposedPorts'>,
+  services: readonly ReleaseService[],
+): Promise<readonly ReleaseService[]> {
+  // A node that gets no release does not need the parser of Dockerfiles.
+  const { withRoutePort } = await import('./route-ports.ts')
+  const findExposedPorts: PortLookup['findExposedPorts'] = async (image, registryAuth, current) => {
+    if (registryAuth !== '' || current === undefined) return deps.findExposedPorts(image, registryAuth, signal)
+    const stored = await deps.control.getRegistryLogin({ reference: current.id, image }, signal)
+    return deps.findExposedPorts(image, stored.registryAuth, signal)
+  }
+  const routed: ReleaseService[] = []
+  for (const service of services) routed.push(await withRoutePort({ ...facts, findExposedPorts }, service))
+  return routed
 }
 
 /**

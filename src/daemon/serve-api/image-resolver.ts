@@ -53,7 +53,7 @@ const OWN_IMAGE_PATH = '/node/image'
 const MANIFEST_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 
 /** A manager's copy of an image. `Pulled` says that it is from the registry in its name, or was pushed there. */
-type Copy = DistributionInspect & { readonly Pulled?: boolean }
+type Copy = DistributionInspect & { readonly Pulled?: boolean; readonly ExposedPorts?: readonly string[] }
 
 interface Answer {
   readonly found: Copy | undefined
@@ -82,7 +82,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
       const { found, error } = await ask(reference, auth, signal)
       // Docker Hub also refuses names that it does not have, such as those of images that were built here.
       if (found === undefined || (found.Pulled && isRefusal(error))) throw error
-      const { Pulled: _, ...shown } = found
+      const { Pulled: _pulled, ExposedPorts: _ports, ...shown } = found
       return shown
     },
     async resolve(image, registryAuth, signal) {
@@ -104,6 +104,16 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
       const local = localImage(images, image)
       return local !== undefined && isPulled(local, image)
     },
+  }
+}
+
+/** Returns a function that finds the ports of an image on a manager, or else in its registry. It returns undefined if neither has it. */
+export function createPortFinder(images: Pick<ImageService, 'resolve' | 'exposedPorts'>, managers: OtherManagers) {
+  return async (image: string, registryAuth: string, caller: AbortSignal): Promise<readonly string[] | undefined> => {
+    const local = localImage(images, image)
+    const copy = local ? toCopy(local, image) : await ofOtherManagers(managers, image, caller)
+    if (copy?.ExposedPorts !== undefined) return copy.ExposedPorts
+    return await images.exposedPorts(image, { auth: parseRegistryAuth(registryAuth), signal: caller }).catch(ignoreFailedRequest)
   }
 }
 
@@ -146,7 +156,7 @@ function timeoutFor({ repoDigests }: ResolvedImage): AbortSignal {
   return AbortSignal.timeout(repoDigests.length === 0 ? OWN_IMAGE_TIMEOUT_MS : REGISTRY_TIMEOUT_MS)
 }
 
-function localImage(images: RegistryImages, reference: string): ResolvedImage | undefined {
+function localImage(images: Pick<ImageService, 'resolve'>, reference: string): ResolvedImage | undefined {
   return unlessNotFound(() => images.resolve(reference))
 }
 
@@ -157,6 +167,7 @@ function isPulled({ repoDigests }: ResolvedImage, name: string): boolean {
 function toCopy(image: ResolvedImage, name: string): Copy {
   return {
     Pulled: isPulled(image, name),
+    ExposedPorts: Object.keys(image.config.ExposedPorts ?? {}),
     Descriptor: { mediaType: MANIFEST_TYPE, digest: image.targetDigest, size: 0 },
     Platforms: [
       {

@@ -32,9 +32,10 @@ import { swarmVolumeRoutes, swarmVolumesAsLocal } from '../../api/routes/swarm-v
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
-import { createRunDeps, systemDeps, type RouteParts } from '../serve-api/api-routes.ts'
+import { createRunDeps, systemDeps, type RouteParts, otherNodes } from '../serve-api/api-routes.ts'
 import { ACCESS_QUERIES_LEVEL } from '../../shared/base/feature-level.ts'
 import { runRoutes } from '../../api/routes/runs.ts'
+import { createPortFinder } from '../serve-api/image-resolver.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
@@ -122,6 +123,7 @@ export function createUserDeps(
     control,
     clusterLogs,
     pinImages: (ctx, spec, current) => userImages.pin({ user, control, ctx, proven: images }, spec, current),
+    findExposedPorts: createPortFinder(parts.images, otherNodes(parts)),
     featureLevel: async (signal) =>
       (await createControlClient(connection).getCluster({ reference: '' }, signal)).featureLevel,
     async findVariableAuthors(stack, signal) {

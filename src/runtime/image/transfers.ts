@@ -37,6 +37,7 @@ export interface ImageTransfers {
     context: TransferContext,
   ): Promise<StoredImage>
   distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect>
+  exposedPorts(reference: ImageReference, context: TransferContext): Promise<readonly string[]>
   tagDigest(reference: ImageReference, context: TransferContext): Promise<string>
   search(
     term: string,

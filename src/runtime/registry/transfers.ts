@@ -192,6 +192,10 @@ export class RegistryTransfers implements ImageTransfers {
     return await this.#ask(reference, context, (client) => inspectDistribution(client, reference, context))
   }
 
+  async exposedPorts(reference: ImageReference, context: TransferContext): Promise<readonly string[]> {
+    return await this.#ask(reference, context, (client) => readExposedPorts(client, reference, context))
+  }
+
   async tagDigest(reference: ImageReference, context: TransferContext): Promise<string> {
     const { path, tag = DEFAULT_TAG } = reference
     return await this.#ask(reference, context, (client) => client.tagDigest(path, tag, context.signal))
@@ -307,6 +311,20 @@ async function inspectDistribution(
   const { config } = readManifest(document, target.mediaType)
   const image = readImageDocument(await client.document(reference.path, config.digest, config.size, context.signal))
   return { Descriptor, Platforms: image.os === '' && image.architecture === '' ? [] : [platformOf(image)] }
+}
+
+/** In an index, the first image for Linux stands for all. */
+async function readExposedPorts(client: RegistryClient, { path, digest, tag }: ImageReference, { signal }: TransferContext): Promise<readonly string[]> {
+  const parse = ({ content }: FetchedManifest): unknown => JSON.parse(content.toString('utf8'))
+  let target = await client.manifest(path, digest ?? tag ?? DEFAULT_TAG, signal)
+  if (manifestKind(parse(target), target.mediaType) === 'index') {
+    const entry = readIndex(parse(target)).manifests.find(({ platform }) => platform?.os === 'linux')
+    if (entry === undefined) return []
+    target = await client.manifest(path, entry.digest, signal)
+  }
+  const { config } = readManifest(parse(target), target.mediaType)
+  const image = readImageDocument(await client.document(path, config.digest, config.size, signal))
+  return Object.keys(image.config?.ExposedPorts ?? {})
 }
 
 function searchResult(entry: Partial<ImageSearchResult>): ImageSearchResult {

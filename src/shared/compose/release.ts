@@ -204,7 +204,7 @@ function prepare(conversion: Conversion, name: string, written: Tree): Prepared 
   checkVolumes(conversion, name, written)
   const image = findImage(conversion, name, written)
   const paths = toServicePaths(conversion, name)
-  const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes(image)], conversion, name, written)
+  const meant = applyMeanings([...SERVICE_MEANINGS, ...NETWORK_MEANINGS, routes], conversion, name, written)
   const service = given({ ...withRunningNumbers(conversion, name, meant), image: image.image, volumes: paths.volumes })
   const steps = toSteps(conversion.stack, name, service, written['image'])
   for (const [step] of steps)

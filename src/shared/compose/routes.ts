@@ -1,7 +1,5 @@
 /** With Compose, Traefik reads the labels of containers. In a cluster, routes come from the labels of services. */
 import { resolvePath } from '../base/clean-path.ts'
-import { hasClass } from '../base/errors.ts'
-import { listExposed, parseDockerfile } from '../dockerfile/index.ts'
 import type { ServiceImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
@@ -25,8 +23,7 @@ export const routingOf = (labels: unknown): readonly Label[] =>
     .sort(([a], [b]) => (a < b ? -1 : 1))
 
 /** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
-export const routes =
-  (source: ServiceImage): Meaning =>
+export const routes: Meaning =
   (service, name, { services, stack }) => {
     const wanted = routingOf(service['labels'])
     const labels = tree(service['deploy'])['labels']
@@ -34,17 +31,14 @@ export const routes =
     const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
     const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
     if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
-    const findPort = (keys: Tree) => findPortLabel(keys, `${name}-${stack}`, wanted)
-    const port = isOff ? [] : (findPort(service) ?? findPort({ expose: findOnlyExposed(source) }))
+    // Without a port, the cluster looks at the image.
+    const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
     const withoutPorts = (all: readonly Label[]): readonly Label[] => all.filter(([key]) => !PORT_LABEL.test(key))
     return {
       key: 'labels',
       change: 'get the HTTP routes of its labels, and be reachable from outside',
       keys: withDeploy(service, {
         labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
-      }),
-      ...(port === undefined && {
-        refusal: 'the route needs the port of the service; add expose: [80] with that port',
       }),
       findLoss: (running) =>
         routingOf(running.labels).some(([key]) => /\.rule$/i.test(key))
@@ -58,20 +52,6 @@ export const routes =
       },
     }
   }
-
-/** Returns the port of a Dockerfile as a list, if it exposes exactly one for TCP. */
-function findOnlyExposed({ build }: ServiceImage): readonly string[] {
-  if (build === undefined) return []
-  try {
-    const words = listExposed(parseDockerfile(build.Dockerfile), build.Target ?? '')
-    const ports = new Set(words.filter((word) => !word.endsWith('/udp')).map((word) => word.replace('/tcp', '')))
-    return ports.size === 1 ? [...ports].filter((port) => /^\d+$/.test(port)) : []
-  } catch (error) {
-    // The build explains what is wrong with the Dockerfile.
-    if (hasClass(error, 'invalid-argument')) return []
-    throw error
-  }
-}
 
 /**
  * Without a label, Traefik takes the lowest port that a container exposes. The cluster knows only the published ones.

@@ -431,7 +431,6 @@ describe('a refusal has the line and the edit', () => {
     ['post_start: [{ command: a }]', /pre_start/],
     ['pre_start: [{ command: a, per_replica: true }]', /once for the whole service/],
     ['labels: [essaim.backup=off]', /move it to deploy\.labels/],
-    [ROUTE, /add expose/],
     ['entrypoint: ""', /add the command/],
     ['build: { ssh: [default] }', /pass a key under secrets/],
     ['build: { dockerfile: Nosuch }', /Nosuch: no such file/],
@@ -565,16 +564,6 @@ describe('the contexts of a build', () => {
 })
 
 describe('what is unambiguous may be left out', () => {
-  test("a route gets the only port that its Dockerfile's target exposes", () => {
-    const findPort = (Dockerfile: string): unknown => {
-      const { Spec } = serviceOf(release(web(`build: .\n${ROUTE}`), {}, { ...FILES, Dockerfile }))
-      return (Spec['Labels'] as Record<string, string>)['traefik.http.services.web-shop.loadbalancer.server.port']
-    }
-    assert.equal(findPort('FROM a AS base\nEXPOSE 3000/tcp 53/udp\nFROM base AS dev\nEXPOSE 9229\nFROM base'), '3000')
-    for (const ports of ['80 443', '$PORT', '80-90'])
-      assert.throws(() => findPort(`FROM a\nEXPOSE ${ports}`), /add expose/)
-  })
-
   test('a service with a schedule is a job', () => {
     const service = serviceOf(release(web("deploy: { labels: { essaim.schedule: '@daily' } }")))
     assert.ok(at(service, 'Spec.Mode.ReplicatedJob'))
