@@ -14,10 +14,15 @@ const STARTS: readonly StepKind[] = [StepKind.UPDATE, StepKind.START, StepKind.R
 
 const isOpen = ({ state }: ReleaseStep): boolean => state === StepState.PENDING || state === StepState.RUNNING
 
+/** Returns the steps that start tasks of services. Without any, the routes are verified after the jobs. */
+export const listWatchedUpdates = (steps: readonly ReleaseStep[]): readonly ReleaseStep[] =>
+  steps.filter(({ kind, watched }) => kind === StepKind.UPDATE && watched)
+
 /** Returns undefined if the release has changed nothing. */
 export function findPhase({ steps, state, origin }: Release): Phase | undefined {
   if (!steps.some(({ kind, startedAtMs }) => CHANGES.includes(kind) && startedAtMs > 0)) return undefined
-  const isStarting = steps.some((step) => STARTS.includes(step.kind) && isOpen(step))
+  const awaited = listWatchedUpdates(steps).length > 0 ? STARTS : [...STARTS, StepKind.JOB]
+  const isStarting = steps.some((step) => awaited.includes(step.kind) && isOpen(step))
   const hasFailed = state !== ReleaseState.RUNNING && state !== ReleaseState.COMPLETE
   if (hasFailed && origin !== ReleaseOrigin.SERVICES) return isStarting ? 'reverting' : 'reverted'
   return isStarting ? 'changing' : 'changed'

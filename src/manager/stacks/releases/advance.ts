@@ -42,7 +42,7 @@ export function advance(run: Run): void {
   if (result.kind === 'wrote') return
 
   const verdict = result.kind === 'failed' ? result : undefined
-  const mayBeOutage = awaitsNodes(run, verdict !== undefined && blamesNewTasks(run, verdict))
+  const mayBeOutage = awaitsNodes(run, verdict !== undefined && blamesTasksOrRoutes(run, verdict))
   if (verdict !== undefined && !mayBeOutage && !awaitsMigration(run, verdict)) {
     goBack(run, verdict)
     return
@@ -69,7 +69,8 @@ function takeSteps(run: Run): StepResult {
   return CONTINUE
 }
 
-function blamesNewTasks({ release }: Run, { service }: ReleaseVerdict): boolean {
+function blamesTasksOrRoutes({ release }: Run, { service, cause }: ReleaseVerdict): boolean {
+  if ('route' in cause) return true
   return release.steps.some((step) => step.name === service && step.watched && step.startedAtMs > 0)
 }
 

@@ -109,15 +109,20 @@ function migratedAtMs(run: Run, job: ReleaseStep, client: ReleaseStep): number {
 
 /** Returns true when all new tasks of the step have run for long enough, and their requests leave no doubt. */
 export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boolean {
-  if (!isSettled(census)) return false
+  if (!isSettled(census) || !isWatchOver(run, step, census.service)) return false
   const watchMs = chooseWatchMs(run, census.service)
-  if (awaitsRoutes(run, step, watchMs)) return false
-  // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
-  const informedSinceMs = Math.max(run.awakeSinceMs, run.memory.ignoredAtMs)
-  if (run.nowMs - informedSinceMs < Math.min(watchMs, WATCH_REQUESTS_MS)) return false
   const running = census.slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
   if (running.some(({ nodeId }) => run.view.get('node', nodeId)?.status?.state === NodeState.UNKNOWN)) return false
   return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs) && !awaitsEvidence(run, step, census)
+}
+
+/** Returns true when this leader has observed the step and its routes for long enough. */
+export function isWatchOver(run: Run, step: ReleaseStep, service: Service): boolean {
+  const watchMs = chooseWatchMs(run, service)
+  if (awaitsRoutes(run, step, watchMs)) return false
+  // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
+  const informedSinceMs = Math.max(run.awakeSinceMs, run.memory.ignoredAtMs)
+  return run.nowMs - informedSinceMs >= Math.min(watchMs, WATCH_REQUESTS_MS)
 }
 
 function chooseWatchMs(run: Run, service: Service): number {

@@ -9,7 +9,7 @@ import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../shared/base/built-images.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../images/index.ts'
-import { hasRoutes } from '../../http-services.ts'
+import { hasRoutes, hasRoutes } from '../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../task-rules/same-spec.ts'
 import { isPaused, isStartFirst } from '../../task-rules/update-status.ts'
 import { belongsOn } from '../../placement/index.ts'
@@ -88,6 +88,9 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const unbuilt = wanted.builds.filter(({ name }) =>
     written.some(({ entry }) => imagesIn(entry.spec.task).includes(name)),
   )
+  // A job can break the routes of services that do not change, as by dropping a column.
+  const isRouted = existing.some((service) => hasRoutes(service, view))
+  const needsWatch = watched.some(({ entry }) => isRouted || !runsOnce(entry.spec))
   const entries = outcomes.map(({ entry }) => entry)
   const writes = toWriteSteps(written.map(toWrite), entries, needs)
   return {
@@ -108,7 +111,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
       ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
         all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
-      ...(watched.some(({ entry }) => !runsOnce(entry.spec)) ? [newStep(StepKind.WATCH)] : []),
+      ...(needsWatch ? [newStep(StepKind.WATCH)] : []),
       ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
     ],
   }

@@ -3,7 +3,7 @@ import { StepKind, type ReleaseStep, type Service } from '../../../../proto/gen/
 import { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { hasRoutes } from '../../http-services.ts'
-import { findPhase, findStage } from '../../release-stages.ts'
+import { findPhase, findStage, listWatchedUpdates } from '../../release-stages.ts'
 import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { listReleases } from './records.ts'
 import type { Run } from './run.ts'
@@ -65,9 +65,16 @@ export function measureStageMs({ release, memory, nowMs }: Run): number {
  * `update_config` applies, and the user gets its log.
  */
 export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | undefined {
-  const steps = run.release.steps.filter(({ kind, watched }) => kind === StepKind.UPDATE && watched)
-  if (steps.length < 2) return steps[0]
+  const steps = listWatchedUpdates(run.release.steps)
+  if (steps.length < 2) return steps[0] ?? findResponsibleJob(run)
   const nearestFirst = [routed, ...listNeededServices(run.view, routed)].map(nameOf)
   const needed = nearestFirst.flatMap((name) => steps.filter((step) => step.name === name))
   return needed[0] ?? steps.at(-1)
+}
+
+/** Returns the last migration, or else the last job, of a release that starts no other tasks. */
+export function findResponsibleJob(run: Run): ReleaseStep | undefined {
+  if (listWatchedUpdates(run.release.steps).length > 0) return undefined
+  const jobs = run.release.steps.filter(({ kind }) => kind === StepKind.JOB)
+  return jobs.findLast((job) => run.isMigration(job)) ?? jobs.at(-1)
 }

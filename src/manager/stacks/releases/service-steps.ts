@@ -6,7 +6,7 @@ import { type ReleaseCause, formatPublicCause } from '../../../shared/causes/rel
 import { isPaused, updateStarted } from '../../task-rules/update-status.ts'
 import { listWaiting } from '../../volumes/index.ts'
 import { holdUntilStart } from './data-steps.ts'
-import { failureActionOf, isProven } from './judge.ts'
+import { failureActionOf, isProven, isWatchOver } from './judge.ts'
 import { judgeStart, judgeStep } from './judge.ts'
 import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findEarlierRun, findLiveTask, isSettled, observe, type TaskCensus } from './observe.ts'
@@ -15,9 +15,10 @@ import { notePause } from './pauses.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from './records.ts'
+import { findResponsibleJob } from './route-reports.ts'
 import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
-import { noteFewRequests } from './traffic.ts'
+import { noteFewRequests, awaitsEvidence, judgeTraffic } from './traffic.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { awaitNode, awaitPorts, deployService, dropService, stopJob } from './writes.ts'
 
@@ -151,6 +152,8 @@ function attempt({ name }: ReleaseStep, change: () => void): StepResult {
 export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   if (hasEnded(watch)) return CONTINUE
   if (watch.state === StepState.PENDING) run.start(watch)
+  const job = findResponsibleJob(run)
+  if (job !== undefined) return watchAfterJob(run, watch, job)
   const watched = run.release.steps.flatMap((step) => {
     const service = step.watched && step.state === StepState.DONE ? run.serviceOf(step.name) : undefined
     return service ? { step, census: observe(run.view, service) } : []
@@ -161,6 +164,19 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   askForConfirmation(run.view, unconfirmed)
   if (unconfirmed.length > 0) return CONTINUE
   for (const { step, census } of watched) noteFewRequests(run, step, census)
+  run.end(watch)
+  return CONTINUE
+}
+
+/** A failure is that of the watch, because the job itself has completed. */
+function watchAfterJob(run: Run, watch: ReleaseStep, job: ReleaseStep): StepResult {
+  const service = run.serviceOf(job.name)
+  if (service !== undefined) {
+    const census = observe(run.view, service)
+    const cause = judgeTraffic(run, job, census)
+    if (cause !== undefined) return failed(cause)
+    if (!isWatchOver(run, job, service) || awaitsEvidence(run, job, census)) return CONTINUE
+  }
   run.end(watch)
   return CONTINUE
 }

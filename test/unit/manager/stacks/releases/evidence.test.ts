@@ -243,3 +243,21 @@ test('errors behind a proxy are no failure if the database has lost its node', a
   isLost = true
   assert.equal((await scene.end(begun)).State, 'complete')
 })
+
+test('a release that only runs a job fails if the job breaks the site, and the job that repairs it completes', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const deploy = (image: string) =>
+    scene.deploy({ services: { web: { host: 'shop.test' }, migrate: { replicas: 'job', image, runsMs: 20_000 } } })
+  await deploy('app:1')
+  let isBroken = false
+  new VisitedSite(scene, STEADY, () => {
+    if (scene.running('shop_migrate').length > 0) isBroken = scene.imageOf('shop_migrate') === 'app:2'
+    return isBroken ? 'error' : 30
+  }).start()
+  await scene.run(40_000)
+  const { Error, Notes } = await deploy('app:2')
+  assert.match(Error!, /after the change of shop_migrate, shop_web answered/)
+  assert.match(Notes.join(), /has not recovered/)
+  assert.equal((await deploy('app:3')).State, 'complete')
+})
