@@ -16,7 +16,6 @@ export type AppImage =
   | 'postgres-next'
   | 'mariadb'
   | 'wordpress'
-  | 'php-fpm'
   | 'django'
   | 'nginx'
   | 'php'

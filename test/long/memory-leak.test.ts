@@ -16,7 +16,7 @@ test('PostgreSQL survives fast and slow leaks of php-fpm on a single node', asyn
   await using cluster = await TestCluster.start({ name: 'phpleak', hosts: ['m1'], flags: memoryForContainers(500) })
   const m1 = cluster.host('m1')
   await cluster.formSwarm(['m1'])
-  await loadImages([m1], 'postgres', 'php-fpm')
+  await loadImages([m1], 'postgres', 'php')
   const create = (name: string, ...rest: readonly string[]) =>
     m1.docker('service', 'create', '--detach', '--name', name, ...rest)
   await create(

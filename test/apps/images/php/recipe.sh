@@ -1,7 +1,7 @@
 # PHP's FastCGI server with the driver for MariaDB. A project's Dockerfile adds its code.
 tags=(php:8-fpm)
 long=true
-packages=(php8.2-{fpm,cli,common,mysql} tzdata)
+packages=(php8.2-{fpm,cli,common,mysql} libfcgi-bin tzdata)
 config='"Cmd": ["php-fpm"], "StopSignal": "SIGQUIT", "Env": ['$PATH_VARIABLE'], "WorkingDir": "/var/www/html", "ExposedPorts": { "9000/tcp": {} }'
 
 prepare() {
@@ -21,7 +21,7 @@ group = www-data
 listen = 9000
 clear_env = no
 catch_workers_output = yes
-pm = static
-pm.max_children = 5
+pm = ondemand
+pm.max_children = 200
 CONFIG
 }
