@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { withConsent } from '../kit/consent.ts'
 import { commandsOf } from '../kit/page.ts'
 import { Shell } from '../kit/shell.ts'
 
@@ -43,7 +44,7 @@ test('the pgBackRest example restores earlier and later times, and the latest da
   const orders = `select string_agg(n::text, ' ' order by n) from orders where not pg_is_in_recovery()`
   const restore = async (time: string, volume: string, expected: string): Promise<void> => {
     sh.write('pgbackrest.yaml', example.replace(`RESTORE_TO: ''`, `RESTORE_TO: ${time}`).replace('pg-data-1', volume))
-    await sh.run(page('Restore to a minute'))
+    await sh.run(withConsent(page('Restore to a minute')))
     await eventually('the new task', () => m1.docker('ps', '-qf', `volume=${volume}`).then(Boolean), TIMEOUT_MS)
     assert.equal(await eventually('the restore', async () => (await query(orders)) || false, TIMEOUT_MS), expected)
   }
