@@ -159,6 +159,7 @@ export class ManagerApi implements AsyncDisposable {
       ...serviceRoutes(services),
       ...networkRoutes(networks),
       ...releaseRoutes({
+        findExposedPorts: async () => undefined,
         featureLevel: async (signal) => (await control.getCluster({ reference: '' }, signal)).featureLevel,
         ...services,
         networks,

@@ -11,7 +11,11 @@ export interface PortLookup extends Pick<WantedStack, 'builds'> {
   readonly stack: string
   readonly existing: readonly Service[]
   /** Returns ports such as `80/tcp`, or undefined if the image cannot be read. */
-  findExposedPorts(image: string, registryAuth: string, current: Service | undefined): Promise<readonly string[] | undefined>
+  findExposedPorts(
+    image: string,
+    registryAuth: string,
+    current: Service | undefined,
+  ): Promise<readonly string[] | undefined>
 }
 
 function lacksPort({ annotations, endpoint }: ServiceSpec): boolean {
@@ -55,5 +59,7 @@ function toTcpPorts(exposed: readonly string[]): readonly string[] {
 
 /** While its registry is down, a service keeps its image, and so its port. */
 function listRoutedPorts(service: Service | undefined): readonly string[] {
-  return routingOf(service?.spec?.annotations?.labels).flatMap(([key, port]) => (key.endsWith('.server.port') ? port : []))
+  return routingOf(service?.spec?.annotations?.labels).flatMap(([key, port]) =>
+    key.endsWith('.server.port') ? port : [],
+  )
 }

@@ -113,7 +113,9 @@ export function createPortFinder(images: Pick<ImageService, 'resolve' | 'exposed
     const local = localImage(images, image)
     const copy = local ? toCopy(local, image) : await ofOtherManagers(managers, image, caller)
     if (copy?.ExposedPorts !== undefined) return copy.ExposedPorts
-    return await images.exposedPorts(image, { auth: parseRegistryAuth(registryAuth), signal: caller }).catch(ignoreFailedRequest)
+    return await images
+      .exposedPorts(image, { auth: parseRegistryAuth(registryAuth), signal: caller })
+      .catch(ignoreFailedRequest)
   }
 }
 

@@ -314,7 +314,10 @@ export interface ImageService {
     options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
   ): Promise<DistributionInspect>
   /** Returns the ports of an image in its registry, such as `80/tcp`. @throws the same errors as `pull` */
-  exposedPorts(reference: string, options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal }): Promise<readonly string[]>
+  exposedPorts(
+    reference: string,
+    options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
+  ): Promise<readonly string[]>
   /** Returns the digest that a tag has in its registry now. @throws the same errors as `pull` */
   tagDigest(reference: string, options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal }): Promise<string>
   search(

@@ -441,7 +441,10 @@ export class Images implements ImageService {
     return await this.#transfers.distribution(withDefaultTag(parseReference(text)), toTransferContext(options))
   }
 
-  async exposedPorts(text: string, options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal }): Promise<readonly string[]> {
+  async exposedPorts(
+    text: string,
+    options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
+  ): Promise<readonly string[]> {
     return await this.#transfers.exposedPorts(parseReference(text), toTransferContext(options))
   }
 

@@ -314,7 +314,11 @@ async function inspectDistribution(
 }
 
 /** In an index, the first image for Linux stands for all. */
-async function readExposedPorts(client: RegistryClient, { path, digest, tag }: ImageReference, { signal }: TransferContext): Promise<readonly string[]> {
+async function readExposedPorts(
+  client: RegistryClient,
+  { path, digest, tag }: ImageReference,
+  { signal }: TransferContext,
+): Promise<readonly string[]> {
   const parse = ({ content }: FetchedManifest): unknown => JSON.parse(content.toString('utf8'))
   let target = await client.manifest(path, digest ?? tag ?? DEFAULT_TAG, signal)
   if (manifestKind(parse(target), target.mediaType) === 'index') {

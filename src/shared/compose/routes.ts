@@ -23,35 +23,34 @@ export const routingOf = (labels: unknown): readonly Label[] =>
     .sort(([a], [b]) => (a < b ? -1 : 1))
 
 /** Copies the routing labels of `labels` to `deploy.labels`, if that has none. */
-export const routes: Meaning =
-  (service, name, { services, stack }) => {
-    const wanted = routingOf(service['labels'])
-    const labels = tree(service['deploy'])['labels']
-    // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
-    const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
-    const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
-    if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
-    // Without a port, the cluster looks at the image.
-    const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
-    const withoutPorts = (all: readonly Label[]): readonly Label[] => all.filter(([key]) => !PORT_LABEL.test(key))
-    return {
-      key: 'labels',
-      change: 'get the HTTP routes of its labels, and be reachable from outside',
-      keys: withDeploy(service, {
-        labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
-      }),
-      findLoss: (running) =>
-        routingOf(running.labels).some(([key]) => /\.rule$/i.test(key))
-          ? 'the service runs with routes that deploy.labels no longer has'
-          : undefined,
-      isNewTo(running) {
-        const routed = withoutPorts(routingOf(running.labels))
-        const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))
-        const hasThem = routingOf(running.labels).length > 0 && isSame(routed, withoutPorts(wanted))
-        return !isOff && !isFromLabels && !hasThem
-      },
-    }
+export const routes: Meaning = (service, name, { services, stack }) => {
+  const wanted = routingOf(service['labels'])
+  const labels = tree(service['deploy'])['labels']
+  // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
+  const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(parseText(image) ?? ''))
+  const isOff = wanted.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
+  if (wanted.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
+  // Without a port, the cluster looks at the image.
+  const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, wanted)
+  const withoutPorts = (all: readonly Label[]): readonly Label[] => all.filter(([key]) => !PORT_LABEL.test(key))
+  return {
+    key: 'labels',
+    change: 'get the HTTP routes of its labels, and be reachable from outside',
+    keys: withDeploy(service, {
+      labels: { ...Object.fromEntries([...wanted, ...(port ?? [])]), ...parseLabels(labels) },
+    }),
+    findLoss: (running) =>
+      routingOf(running.labels).some(([key]) => /\.rule$/i.test(key))
+        ? 'the service runs with routes that deploy.labels no longer has'
+        : undefined,
+    isNewTo(running) {
+      const routed = withoutPorts(routingOf(running.labels))
+      const isFromLabels = routed.length > 0 && isSame(routed, withoutPorts(routingOf(running.container['Labels'])))
+      const hasThem = routingOf(running.labels).length > 0 && isSame(routed, withoutPorts(wanted))
+      return !isOff && !isFromLabels && !hasThem
+    },
   }
+}
 
 /**
  * Without a label, Traefik takes the lowest port that a container exposes. The cluster knows only the published ones.

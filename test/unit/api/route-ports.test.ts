@@ -19,13 +19,15 @@ async function findPort(exposed: readonly string[] | undefined, more: Partial<Po
 
 test('a route gets the only TCP port of its image', async () => {
   assert.equal(await findPort(['80/tcp', '53/udp']), '80')
-  for (const exposed of [['80/tcp', '443/tcp'], [], undefined]) await assert.rejects(findPort(exposed), { code: 'route-port' })
+  for (const exposed of [['80/tcp', '443/tcp'], [], undefined])
+    await assert.rejects(findPort(exposed), { code: 'route-port' })
 })
 
 test("a route gets the only port that its Dockerfile's target exposes", async () => {
   const build = (dockerfile: string) => findPort([], { builds: [BuildSpec.fromPartial({ name: 'app', dockerfile })] })
   assert.equal(await build('FROM a AS base\nEXPOSE 3000/tcp 53/udp\nFROM base AS dev\nEXPOSE 9229\nFROM base'), '3000')
-  for (const ports of ['80 443', '$PORT', '80-90']) await assert.rejects(build(`FROM a\nEXPOSE ${ports}`), { code: 'route-port' })
+  for (const ports of ['80 443', '$PORT', '80-90'])
+    await assert.rejects(build(`FROM a\nEXPOSE ${ports}`), { code: 'route-port' })
 })
 
 test('a route keeps its port while the registry is down, and one that has never worked gets none', async () => {

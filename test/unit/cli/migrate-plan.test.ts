@@ -345,7 +345,10 @@ const SITES: Readonly<Record<string, readonly [Site, RegExp]>> = {
   ],
   'a route with digestauth': [guardedBy('digestauth.users', 'a:b:c'), /digestauth.*--confirm/],
   "a route whose users are in Traefik's container": [guardedBy('basicauth.usersfile', '/users'), /create a secret/],
-  'a route on a private entry point': [{ labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } }, /vpn.*--confirm/],
+  'a route on a private entry point': [
+    { labels: { 'traefik.http.routers.web.entrypoints': 'vpn' } },
+    /entry point that does not exist.*--confirm/,
+  ],
 }
 for (const [name, [site, expected]] of Object.entries(SITES))
   test(`the plan asks about ${name}`, () => assert.match(listSiteProblems(site), expected))

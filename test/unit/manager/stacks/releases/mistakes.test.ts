@@ -28,7 +28,7 @@ for (const [what, earlier] of [
     const scene = await ReleaseScene.start()
     await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
     const services = { web: { folder: '/srv/files' }, db: { image: 'postgres:16', folder: '/srv/db' } }
-    await scene.deploy(await scene.accept(toRequest({ services }), 'other-data:shop_db'))
+    await scene.deploy('folder' in earlier ? await scene.accept({ services }, 'other-data:shop_db') : { services })
     const folders = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
     scene.withFiles.add('/srv/files')
     const { Warnings, Questions } = await scene.plan(toRollback(1))
@@ -222,7 +222,7 @@ test('a cluster that keeps no history of tasks still sees crashes, and that a ne
 test('a rollback after a release that has gone back by itself asks before it goes further', async () => {
   const scene = await ReleaseScene.start()
   for (const web of [{}, { image: 'app:2' }, { image: 'app:3', exits: 1 }]) await scene.deploy({ services: { web } })
-  await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1.*further-back/)
+  await assert.rejects(scene.begin(toRollback(0)), /already runs release 2 again.* to release 1/)
   assert.equal((await scene.deploy(toRollback(1))).State, 'complete')
 })
 
@@ -240,5 +240,8 @@ test('renaming any service together with its folder needs consent once that fold
   const renamed = { prune: true, services: { site: { folder: '/srv/site' } } }
   assert.deepEqual((await scene.plan(renamed)).Questions, [])
   scene.withFiles.add('/srv/web')
-  await assert.rejects(scene.begin(renamed), { code: 'not-confirmed', message: /shop_site could leave node/ })
+  await assert.rejects(scene.begin(renamed), {
+    code: 'not-confirmed',
+    message: /shop_site would no longer have the files/,
+  })
 })

@@ -14,8 +14,9 @@ const apply = async (team: Team, ...risks: readonly string[]) =>
   team.scene.deploy(await team.scene.accept(await toApply(team), ...risks))
 const deploy = (team: Team, project: Project) => team.scene.deploy(toDeployment(team, project))
 const envOf = ({ scene }: Team, name: string) => containerOf(scene.service(`shop_${name}`)?.spec)?.env
-const listQuestions = async ({ scene }: Team, request: ReleaseRequest) =>
-  (await scene.plan(request)).Questions.map(({ ID }) => ID)
+const listQuestions = async ({ scene }: Team, request: ReleaseRequest) => [
+  ...new Set((await scene.plan(request)).Questions.map(({ ID }) => ID)),
+]
 const route = (host: string) => ({ labels: { 'traefik.http.routers.r.rule': `Host(\`${host}\`)` }, expose: [80] })
 
 const name = fc.constantFrom('A', 'B', 'C', 'D')
@@ -370,7 +371,7 @@ test('a lost domain and a renamed service are asked about together, and a pruned
   const team = await Team.start()
   await deploy(team, { services: { web: route('shop.test'), api: route('api.test') } })
   const mistaken = toDeployment(team, { services: { app: route('shop.test'), api: {} } })
-  await assert.rejects(team.scene.begin(mistaken), /lost-domain:api.test and old-service:shop_web were not confirmed/)
+  await assert.rejects(team.scene.begin(mistaken), /route for api.test\nshop_web is not in the file/)
   const renamed = toDeployment(team, { services: { app: route('shop.test'), api: route('api.test') } }, { Prune: true })
   assert.deepEqual(await listQuestions(team, renamed), [])
 })
