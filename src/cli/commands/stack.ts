@@ -192,7 +192,8 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
 }
 
 async function cancelRelease(cli: Cli, release: NewestRelease): Promise<void> {
-  cli.stdout.write(`Cancelling release ${release.Number} of ${release.Stack}\n`)
+  const action = release.State === 'failed' ? 'Removing the failed' : 'Cancelling'
+  cli.stdout.write(`${action} release ${release.Number} of ${release.Stack}\n`)
   try {
     await cli
       .client()
