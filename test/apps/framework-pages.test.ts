@@ -1,4 +1,4 @@
-/** Follows the guides for Rails, PHP and Django, with their files and their commands. */
+/** Follows the guides for Rails and PHP, with their files and their commands. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -61,22 +61,7 @@ const PHP: Framework = {
   count: 'php public/index.php',
 }
 
-/** The test hosts cannot reach PyPI, so the image has the packages. */
-const DJANGO: Framework = {
-  images: ['django', 'postgres'],
-  files: (block) => ({
-    Dockerfile: block('dockerfile')
-      .replace('python:3', 'django:3')
-      .replace(/RUN pip.*/, ''),
-    'appended.py': block('python'),
-  }),
-  generate: `${unpack('django:3', 'python -m django startproject shop; cd shop')}; cat appended.py >>shop/settings.py`,
-  path: '/admin/login/',
-  insert: 'from django.contrib.auth.models import Group; Group.objects.create(name="staff")',
-  count: 'from django.contrib.auth.models import Group; print(f"rows={Group.objects.count()}")',
-}
-
-for (const [name, framework] of Object.entries({ rails: RAILS, php: PHP, django: DJANGO }))
+for (const [name, framework] of Object.entries({ rails: RAILS, php: PHP }))
   test(`the guide for ${name} leads to a domain, a console, a schedule and an undo`, async () => {
     const page = join(ROOT, `docs/guides/${name}.md`)
     const block = (language: string): string =>

@@ -62,11 +62,11 @@ test('an update finds the new version of a private tag with the stored login, an
 
 test('a route gets the only port of an image that only its registry has', async () => {
   const image = `${REGISTRY}/site:1`
-  await sh.run(`docker commit --change 'EXPOSE 8123' base ${image}; docker push ${image}; docker rmi ${image}`)
+  await sh.run(`docker commit --change 'EXPOSE 53/udp' base ${image}; docker push ${image}; docker rmi ${image}`)
   const web = { image, labels: { 'traefik.http.routers.site.rule': 'Host(`site.test`)' } }
   sh.write('exposed.yml', JSON.stringify({ services: { web } }))
   await sh.run('essaim stack deploy --with-registry-auth -c exposed.yml exposed')
-  assert.match(await sh.run('essaim service inspect exposed_web'), /server\.port": "8123"/)
+  assert.match(await sh.run('essaim service inspect exposed_web'), /server\.port": "80"/)
   await sh.run('essaim stack diff --exit-code -c exposed.yml exposed; essaim stack rm exposed')
 })
 

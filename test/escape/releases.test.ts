@@ -127,7 +127,7 @@ test("a deployer cannot put its volume in the place of a file that an admin's se
   )
   const diff = async (): Promise<string> => Object.values(await users.try('local', 'essaim stack diff shop')).join()
   await mallory.ok('POST /services/create', toSpec('tool', { Mounts }))
-  assert.match(await diff(), /user mallory has chosen its mount of shop_dir-start.sh/)
+  assert.match(await diff(), /would get the files in .* instead of the volume shop_dir-start.sh/)
   await mallory.ok('DELETE /services/shop_tool')
   await mallory.ok('POST /services/create', toSpec('bait', { Mounts }))
   assert.doesNotMatch(await diff(), /dir-start/)

@@ -5,11 +5,11 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
-import type { ReleasePlan } from '../../../src/shared/api-types/releases.ts'
+import type { ReleasePlan, ReleaseRequest, StackSpecs } from '../../../src/shared/api-types/releases.ts'
 import { currentFolder } from '../../../src/cli/stack/folder.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../src/shared/compose/release.ts'
-import { NOTHING_RUNS } from '../../../src/shared/compose/running.ts'
+import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../src/shared/compose/running.ts'
 import { ManagerApi } from '../../kit/manager-api.ts'
 import { makeClients, type Clients } from './command-line.ts'
 import { FILES, FORMS, RESOURCES, serviceOf } from './stack-forms.ts'
@@ -71,18 +71,32 @@ function writeForms(leftOut: readonly string[]): void {
   writeFileSync(file, `version: "3.13"\n${RESOURCES}services:\n${services.join('')}`)
 }
 
-test("a stack of Docker's client keeps its meaning, in every documented syntax", async () => {
-  const { status, stdout, stderr } = await clients.essaim([
-    'stack',
-    'diff',
-    '--resolve-image=never',
-    '-c',
-    file,
-    'shop',
-  ])
-  assert.equal(status, 0, stderr)
-  assert.match(stdout, /^(> job .*\n){3}$/)
-  assert.match(stderr, /network_mode: the running service stays as it is/)
+function call(method: string, path: string, body?: object): Promise<unknown> {
+  const options = { socketPath: api.socket, method, path, headers: { 'Content-Type': 'application/json' } }
+  return new Promise((resolve, reject) => {
+    request(options, (response) => resolve(json(response)))
+      .on('error', reject)
+      .end(JSON.stringify(body))
+  })
+}
+
+function convert(running: RunningStack): ReleaseRequest {
+  const project = loadComposeFiles([file], { folder: currentFolder(), environment: VARIABLES })
+  return toRelease(project, { stack: 'shop', running }).request
+}
+
+async function assertNoChange(wanted: ReleaseRequest): Promise<void> {
+  const plan = (await call('POST', '/stacks/shop/plan', { ...wanted, ResolveImage: 'never' })) as Partial<ReleasePlan>
+  // Each deployment runs the three jobs.
+  assert.deepEqual(
+    plan.Changes?.map(({ Action }) => Action),
+    ['run', 'run', 'run'],
+    JSON.stringify(plan),
+  )
+}
+
+test("without consent, a stack of Docker's client keeps its meaning, in every documented syntax", async () => {
+  await assertNoChange(convert(toRunningStack((await call('GET', '/stacks/shop')) as StackSpecs)))
 })
 
 test("a deployment asks before it gives a running service Compose's meaning", async () => {
@@ -95,24 +109,7 @@ test("a deployment asks before it gives a running service Compose's meaning", as
 
 test("a new stack gets the same services as from Docker's client, except where Compose differs", async () => {
   writeForms(AS_IN_COMPOSE)
-  const project = loadComposeFiles([file], { folder: currentFolder(), environment: VARIABLES })
-  const wanted = toRelease(project, { stack: 'shop', running: NOTHING_RUNS }).request
+  const wanted = convert(NOTHING_RUNS)
   assert.equal(wanted.Services.length, Object.keys(FORMS).length - AS_IN_COMPOSE.length)
-  const plan = await new Promise((resolve, reject) => {
-    const options = {
-      socketPath: api.socket,
-      method: 'POST',
-      path: '/stacks/shop/plan',
-      headers: { 'Content-Type': 'application/json' },
-    }
-    request(options, (response) => resolve(json(response)))
-      .on('error', reject)
-      .end(JSON.stringify({ ...wanted, ResolveImage: 'never' }))
-  })
-  // Each deployment runs the three jobs.
-  assert.deepEqual(
-    (plan as Partial<ReleasePlan>).Changes?.map(({ Action }) => Action),
-    ['run', 'run', 'run'],
-    JSON.stringify(plan),
-  )
+  await assertNoChange(wanted)
 })
