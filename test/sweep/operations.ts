@@ -150,6 +150,22 @@ async function restore(scene: Scene): Promise<Cycle> {
   }
 }
 
+async function point(scene: Scene): Promise<Cycle> {
+  const { shell, manager, database } = scene
+  const removeAll = `essaim volume history --format '{{.ID}}' database >points
+    for id in $(grep manual points); do essaim volume point rm $id; done`
+  let savedLines = 0
+  await eventually('the first point', () => shell.run('essaim volume point create database'))
+  return {
+    prepare: async () => (savedLines = await scene.write(database)),
+    perform: () => whileWriting(scene, shell.run(`${removeAll}; essaim volume point create database`)),
+    async verify() {
+      assert.equal(globSync(join(manager.dataRoot, 'volumes/@points/*/_data/visits')).length, 1, 'a copy is left')
+      assert(countLines(scene, '@points/*') >= savedLines, 'the point lacks acknowledged writes')
+    },
+  }
+}
+
 function joinSwarm(scene: Scene): Cycle {
   const { cluster, manager, shell } = scene
   const worker = cluster.host('w1')
@@ -177,6 +193,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   move: { hosts: ['m1', 'w1'], setUp: move },
   backup: { hosts: ['m1'], setUp: backup },
   restore: { hosts: ['m1'], setUp: restore },
+  point: { hosts: ['m1'], setUp: point },
   join: { hosts: ['m1', 'w1'], setUp: joinSwarm },
 }
 
