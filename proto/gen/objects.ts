@@ -1029,6 +1029,8 @@ export interface Release {
     | undefined;
   /** The digests of the risks that its token has accepted. */
   readonly acceptedRisks: readonly string[];
+  /** From this release on, the stack's volumes get periodic restore points with any driver. */
+  readonly periodicPoints?: boolean | undefined;
 }
 
 /** The data of one volume before a release. It is open while it has neither `point` nor `failure`. */
@@ -2056,6 +2058,12 @@ export interface DataOrigin {
   readonly disposable: boolean;
   /** It gets a restore point every minute, if its driver has snapshots. */
   readonly periodic: boolean;
+  /** Its restore points may share their unchanged blocks. Absent before feature level 9. */
+  readonly incremental?:
+    | boolean
+    | undefined;
+  /** It gets periodic restore points even if they are copies, for which its tasks pause. */
+  readonly periodicCopies?: boolean | undefined;
 }
 
 export interface DataOrigin_Migration {
@@ -8143,6 +8151,7 @@ function createBaseRelease(): Release {
     restored: [],
     restoreId: undefined,
     acceptedRisks: [],
+    periodicPoints: undefined,
   };
 }
 
@@ -8228,6 +8237,9 @@ export const Release = {
     }
     for (const v of message.acceptedRisks) {
       writer.uint32(1282).string(v!);
+    }
+    if (message.periodicPoints !== undefined) {
+      writer.uint32(1240).bool(message.periodicPoints);
     }
     return writer;
   },
@@ -8428,6 +8440,13 @@ export const Release = {
 
           message.acceptedRisks.push(reader.string());
           continue;
+        case 155:
+          if (tag !== 1240) {
+            break;
+          }
+
+          message.periodicPoints = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8469,6 +8488,7 @@ export const Release = {
     message.restored = object.restored?.map((e) => RestorePoint.fromPartial(e)) || [];
     message.restoreId = object.restoreId ?? undefined;
     message.acceptedRisks = object.acceptedRisks?.map((e) => e) || [];
+    message.periodicPoints = object.periodicPoints ?? undefined;
     return message;
   },
 };
@@ -16380,6 +16400,8 @@ function createBaseDataOrigin(): DataOrigin {
     restoredAtMs: 0,
     disposable: false,
     periodic: false,
+    incremental: undefined,
+    periodicCopies: undefined,
   };
 }
 
@@ -16408,6 +16430,12 @@ export const DataOrigin = {
     }
     if (message.periodic !== false) {
       writer.uint32(64).bool(message.periodic);
+    }
+    if (message.incremental !== undefined) {
+      writer.uint32(72).bool(message.incremental);
+    }
+    if (message.periodicCopies !== undefined) {
+      writer.uint32(80).bool(message.periodicCopies);
     }
     return writer;
   },
@@ -16475,6 +16503,20 @@ export const DataOrigin = {
 
           message.periodic = reader.bool();
           continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.incremental = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.periodicCopies = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16497,6 +16539,8 @@ export const DataOrigin = {
     message.restoredAtMs = object.restoredAtMs ?? 0;
     message.disposable = object.disposable ?? false;
     message.periodic = object.periodic ?? false;
+    message.incremental = object.incremental ?? undefined;
+    message.periodicCopies = object.periodicCopies ?? undefined;
     return message;
   },
 };

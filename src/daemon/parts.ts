@@ -173,8 +173,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const backups = createBackupPart(basics, {
     ...parts,
     snapshot: (names) => replicator.snapshot(names),
-    evictFor: (staged, bytes) => points.space.makeRoomForRestore(staged, bytes),
-    makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
+    makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes),
   })
   const restorePoints = createRestorePoints(basics, parts)
   const { points } = restorePoints
@@ -206,14 +205,17 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     releaseImages,
     cluster.createNodeRoutes(basics, parts),
     replicationFeature(replicator, parts.standby),
-    createVolumeMoves(basics, parts),
+    createVolumeMoves(basics, {
+      ...parts,
+      makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes, 'move'),
+    }),
     createDataAnswers(basics, parts),
     createPortAnswers(parts),
     createDependentsPart({ ...parts, clock }),
     createDatabaseUpgrades(basics, {
       ...parts,
       disk: volumes.cluster,
-      makeRoom: (folder, bytes) => replicator.makeRoom(folder, bytes),
+      makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes),
     }),
     status,
     createMachinesPart(basics, parts),

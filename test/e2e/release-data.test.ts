@@ -16,7 +16,6 @@ let cluster: TestCluster
 let users: TestUsers
 let m1: TestHost
 let w1: TestHost
-let firstOutput: string
 
 const run = (command: string): Promise<string> => users.run('local', `${command} 2>&1`)
 const readCustomers = (): Promise<string> => queryShop(w1, 'select * from customers')
@@ -34,21 +33,16 @@ before(async () => {
   users = new TestUsers(cluster, m1)
   mkdirSync(join(users.folder, 'app'))
   await Promise.all([cluster.formSwarm(['m1']), loadImages([m1], 'postgres')])
-  firstOutput = await deploy({ code: 'one', sql: CREATE_TABLES, script: 'touch /uploads/logo' })
+  await deploy({ code: 'one', sql: CREATE_TABLES, script: 'touch /uploads/logo' })
 })
 after(async () => {
   users[Symbol.dispose]()
   await cluster[Symbol.asyncDispose]()
 })
 
-test("a database's first deployment says how to get a restore point for every minute", () => {
-  assert.match(firstOutput, /essaim volume update --driver replicated --opt copies=1 shop_db/)
-})
-
 test('a rollback with data brings back a dropped column and deleted files, and the new code never sees them', async () => {
   const deployed = await deploy({ code: 'two', sql: DROP_EMAIL, script: 'rm /uploads/logo' })
   for (const name of ['shop_db', 'shop_uploads']) assert.ok(deployed.includes(`+ restore point ${name}`), deployed)
-  assert.doesNotMatch(deployed, /essaim volume update/)
   assert.equal(await readCustomers(), 'Ada')
   assert.match(await run('essaim stack rollback --dry-run shop'), /shop_migrate of release 2 stays in place/)
 

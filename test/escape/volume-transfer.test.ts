@@ -163,7 +163,8 @@ test('the owner of a volume answers only the target of its move, and offers the 
       onCall: (name: string, handler: CallHandler<'volume.measure'>) => handlers.set(name, handler),
       onStream: () => undefined,
     } as never,
-    disk: { find: () => ({ dataId: 'data', path: folder() }) as LiveVolume, purge: () => Promise.resolve() },
+    disk: { find: () => ({ dataId: 'data', path: folder() }) as LiveVolume },
+    makeRoom: () => Promise.resolve(),
     clock: systemClock(),
     assigned: (id) => volumes.find((volume) => volume.id === id),
   })

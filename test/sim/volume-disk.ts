@@ -70,7 +70,6 @@ export class SimVolumeDisk {
     const nothing = (): Promise<void> => Promise.resolve()
     return {
       identify: nothing,
-      purge: nothing,
       protect: () => undefined,
       forgetRemoved: nothing,
       removed: () => [],

@@ -4,7 +4,7 @@ import type { Space } from '../../shared/base/disk-limits.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import type { Evictions, SpareData } from '../../shared/disk/contract.ts'
+import type { Evictions, Expiry, SpareData } from '../../shared/disk/contract.ts'
 import { isCrowded, planCleanup, planForBuild, planForRetry } from '../../shared/disk/plan.ts'
 import type { EvictionPlan, Place, SpareKind } from '../../shared/disk/plan.ts'
 
@@ -73,9 +73,9 @@ export class DiskCollection implements Evictions {
   }
 
   /** Deletes spare data until `bytes` fit without touching the node's reserve, as far as that is possible. */
-  async makeRoom(bytes: number): Promise<void> {
+  async makeRoom(bytes: number, isPreview = false): Promise<void> {
     await this.run()
-    await this.apply(planForBuild(bytes))
+    await this.apply(planForBuild(bytes, isPreview))
   }
 
   async measureSpare(place: Place = 'root'): Promise<number> {
@@ -88,22 +88,22 @@ export class DiskCollection implements Evictions {
    * Runs work that a service needs. If it fails for lack of space, repeats it for as long as it can get more room than it
    * had. This happens at any disk use, because an image may be larger than the free space.
    */
-  async withRoom<T>(work: () => Promise<T>): Promise<T> {
+  async withRoom<T>(work: () => Promise<T>, isPreview = false): Promise<T> {
     for (;;) {
       const before = this.measure('root')
       try {
         return await work()
       } catch (error) {
         const lacksSpace = FULL_DISK_CODES.includes(systemErrorCode(error) ?? '')
-        if (!lacksSpace || !(await this.#gainRoom(before))) throw error
+        if (!lacksSpace || !(await this.#gainRoom(before, isPreview))) throw error
       }
     }
   }
 
   /** Deleting only what the failed attempt has left is no gain, or a build would be repeated for ever. */
-  async #gainRoom(before: Space): Promise<boolean> {
+  async #gainRoom(before: Space, isPreview: boolean): Promise<boolean> {
     await this.#parts.settle()
-    await this.apply(planForRetry(before))
+    await this.apply(planForRetry(before, isPreview))
     return this.measure('root').freeBytes - before.freeBytes >= MIN_GAIN_BYTES
   }
 
@@ -119,6 +119,11 @@ export class DiskCollection implements Evictions {
           )
       }
     }
+  }
+
+  async expire(expiry: Expiry, remove: () => Promise<void>): Promise<void> {
+    await remove()
+    this.#parts.logger[expiry.reason === 'thinning' ? 'debug' : 'info']({ ...expiry }, 'deleted expired data')
   }
 
   /** Returns the data whose eviction frees space in this place. */

@@ -14,7 +14,7 @@ import type { SwarmNode } from '../node/swarm.ts'
 
 interface BackupNeeds extends Pick<
   BackupComponents,
-  'control' | 'peers' | 'engine' | 'images' | 'snapshot' | 'makeRoom' | 'evictFor'
+  'control' | 'peers' | 'engine' | 'images' | 'snapshot' | 'makeRoom'
 > {
   readonly swarm: SwarmNode
   readonly volumes: BackupComponents['volumes'] & { readonly cluster: BackupComponents['disk'] }

@@ -4,6 +4,8 @@ import { readDate } from '../../shared/base/dates.ts'
 import { hasClass } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { Evictions } from '../../shared/disk/contract.ts'
+import { planForMovedCopies } from '../../shared/disk/plan.ts'
+import { hasMovedCopyExpired } from '../../shared/disk/retention.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { WITHIN_SOURCE } from '../../shared/service-spec/data-mounts.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -11,14 +13,10 @@ import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { VolumeComponents, VolumeExtension } from '../../worker/volumes/index.ts'
-import { MoveOperator, serveMoves } from '../../worker/volumes/move.ts'
-import type { DiskWatch } from '../disk/watch.ts'
+import { MoveOperator, serveMoves, type MoveComponents } from '../../worker/volumes/move.ts'
 import { loopPart, type Basics, type NodePart } from '../node-part.ts'
 import { callManager } from '../node/call-manager.ts'
 import type { NodeAccess } from './cluster.ts'
-
-/** How long the old copy of a moved volume is kept. */
-const RETIRED_LIFE_MS = 24 * 3_600_000
 
 export function createVolumeComponents(needs: {
   node: NodeAccess
@@ -65,26 +63,49 @@ export function createDataAnswers({ clock }: Basics, { peers, volumes }: { peers
   return {}
 }
 
+interface MoveNeeds extends Pick<MoveComponents, 'peers' | 'makeRoom'> {
+  readonly volumes: Volumes
+  readonly collection: Evictions
+}
+
+async function evictMovedCopy({ cluster }: Volumes): Promise<string | false> {
+  const [oldest] = cluster.listRetired()
+  if (oldest === undefined) return false
+  await cluster.deleteRetired(oldest.dataId)
+  return oldest.name
+}
+
+async function expireMovedCopies(
+  { volumes: { cluster }, collection }: Pick<MoveNeeds, 'volumes' | 'collection'>,
+  nowMs: number,
+) {
+  const copies = cluster.listRetired()
+  for (const { name, dataId } of copies.filter(({ retiredAtMs }) => hasMovedCopyExpired(retiredAtMs, nowMs)))
+    await collection.expire({ what: `the old copy of ${name}`, reason: 'age' }, () => cluster.deleteRetired(dataId))
+  if (copies.length > 0) await collection.apply(planForMovedCopies())
+}
+
 /** Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way. */
 export function createVolumeMoves(
   { clock, logger }: Basics,
-  { peers, volumes, disk, collection }: { peers: Peers; volumes: Volumes; disk: DiskWatch; collection: Evictions },
+  { peers, volumes, collection, makeRoom }: MoveNeeds,
 ): NodePart {
   let worker: FeatureContext | undefined
   const components = {
     peers,
     clock,
+    makeRoom,
     disk: volumes.cluster,
     assigned: (id: string) => worker?.assigned()?.volumes.get(id),
   }
   const operator = new MoveOperator(components)
   serveMoves(components)
-  collection.register('moved-volumes', { yieldOne: () => volumes.cluster.purgeOldest() }, 'disk')
+  collection.register('moved-volumes', { yieldOne: () => evictMovedCopy(volumes) }, 'disk')
   const purging = new ReconcileLoop(
     { clock, logger },
     {
       failed: 'cannot delete the old copies of moved volumes; retrying',
-      round: () => volumes.cluster.purge(disk.isFillingUp ? Infinity : readDate(clock).earliestMs - RETIRED_LIFE_MS),
+      round: () => expireMovedCopies({ volumes, collection }, readDate(clock).earliestMs),
     },
   )
   return {

@@ -3,23 +3,19 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { conflict, deadlineExceeded, failedPrecondition } from '../../shared/base/errors.ts'
-import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
+import { conflict, deadlineExceeded, failedPrecondition, hasCode } from '../../shared/base/errors.ts'
+import { allOrNone, untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { formatDuration } from '../../shared/base/units.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import {
   claimSpace,
-  copyFolder,
+  FolderCopy,
   usedSpace,
   type ClusterDisk,
   type LiveVolume,
-  type PassMark,
   type VolumeService,
 } from '../../runtime/volume/index.ts'
 import type { Workspace } from './workspace.ts'
-
-/** The engine's limit includes the time for freezing. The backup's own limit comes first, and has the better message. */
-const FREEZE_MARGIN_MS = 6_000
 
 /** Folders that no longer change, by the names of their volumes. */
 export interface Capture extends AsyncDisposable {
@@ -32,6 +28,8 @@ export interface CaptureComponents {
   readonly engine: Pick<ContainerEngine, 'whileFrozen'>
   readonly disk: Pick<ClusterDisk, 'find'>
   readonly volumes: Pick<VolumeService, 'onEvent'>
+  /** Evicts spare data and grows the pool, so that so many more bytes fit into a directory, if that is possible. */
+  makeRoom?(folder: string, bytes: number): Promise<void>
   /** Captures volumes without a copy. Returns undefined unless their driver can do that for all of them. */
   snapshot?(names: readonly string[], signal: AbortSignal): Promise<Capture | undefined>
 }
@@ -49,8 +47,12 @@ export const toWanted = ({ name, secretHash, generation }: Volume): WantedVolume
 })
 
 /** A shorter pass leaves so few changes that another one would not shorten the pause. */
-const SHORT_PASS_MS = 2_000
+const SHORT_PASS_MS = 500
 const LIVE_PASSES = 3
+/** A pass that takes more than this share of the previous one shows that the copy cannot catch up further. */
+const USEFUL_SHARE = 0.75
+/** A pass over a small volume mostly waits for rsync. */
+const COPIES_AT_ONCE = 4
 
 /** @throws failed-precondition `volume-changed` unless the node has exactly this data, and tasks may use it */
 export function requireVolume(disk: Pick<ClusterDisk, 'find'>, wanted: WantedVolume): LiveVolume {
@@ -81,6 +83,7 @@ export async function captureVolumes(
   const staging = cleanup.use(await workspace.createFolder())
   const sizes = await Promise.all(volumes.map(({ path }) => usedSpace(path)))
   const bytes = sizes.reduce((sum, size) => sum + size, 0)
+  await components.makeRoom?.(staging.path, bytes)
   using space = await claimSpace(clock, staging.path, { bytes, purpose: `a copy of ${names.join(', ')}` })
   const signal = AbortSignal.any([options.signal, space.signal])
   const folders = new Map(names.map((name) => [name, join(staging.path, name)]))
@@ -97,48 +100,36 @@ export async function copyVolumes(
   folders: Capture['folders'],
   options: { readonly maxPauseMs: number; readonly signal: AbortSignal },
 ): Promise<void> {
-  const copies = wanted.map((volume) => ({
-    source: requireVolume(components.disk, volume).path,
-    target: folders.get(volume.name) ?? '',
-  }))
-  await copyAhead(components.clock, copies, options.signal)
-  await whileUnchanged(components, wanted, options, (signal) =>
-    copyOnce(components.clock, copies, { live: false, signal }),
+  const { clock, disk } = components
+  const copies = wanted.map(
+    (volume) => new FolderCopy(requireVolume(disk, volume).path, folders.get(volume.name) ?? '', clock),
   )
+  await copyAhead(clock, copies, options.signal)
+  await whileUnchanged(components, wanted, options, (signal) => copyLastChanges(copies, signal))
 }
 
-/** A copy that takes several passes. */
-export interface FolderCopy {
-  readonly source: string
-  readonly target: string
-  /** The start of the last pass that has succeeded. */
-  since?: PassMark
-}
-
-/** Copies while containers write, until few changes are left for the last pass. */
-async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
-  for (let count = 0, tookMs = Infinity; count < LIVE_PASSES && tookMs > SHORT_PASS_MS; count += 1) {
+/** Copies while containers write, until few changes are left for the last pass, or further passes gain nothing. */
+export async function copyAhead(clock: Clock, copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
+  for (let count = 0, previousMs = Infinity; count < LIVE_PASSES; count += 1) {
     const startMs = clock.monotonicMs()
-    await copyOnce(clock, copies, { live: true, signal })
-    tookMs = clock.monotonicMs() - startMs
+    for (const copy of copies) await copy.pass({ live: true, signal })
+    const tookMs = clock.monotonicMs() - startMs
+    if (tookMs < SHORT_PASS_MS || tookMs > previousMs * USEFUL_SHARE) return
+    previousMs = tookMs
   }
 }
 
-export async function copyOnce(
-  clock: Clock,
-  copies: readonly FolderCopy[],
-  options: { readonly live: boolean; readonly signal: AbortSignal },
-): Promise<void> {
-  for (const copy of copies)
-    copy.since = await copyFolder(copy.source, copy.target, { ...options, clock, since: copy.since })
+/** Completes the copies. No container may write meanwhile. */
+export function copyLastChanges(copies: readonly FolderCopy[], signal: AbortSignal): Promise<void> {
+  return allOrNone(copies, signal, (copy, either) => copy.pass({ live: false, signal: either }), COPIES_AT_ONCE)
 }
 
 /**
  * Runs `work` while no container can write to the volumes. Fails if one could.
- * @throws failed-precondition `volume-changed`
+ * @throws failed-precondition `volume-changed`; deadline-exceeded `pause-too-long`
  */
 export async function whileUnchanged(
-  { clock, disk, engine, volumes }: Omit<CaptureComponents, 'workspace'>,
+  { disk, engine, volumes }: Omit<CaptureComponents, 'workspace'>,
   wanted: readonly WantedVolume[],
   { maxPauseMs, signal }: { readonly maxPauseMs: number; readonly signal: AbortSignal },
   work: (signal: AbortSignal) => Promise<void>,
@@ -153,12 +144,13 @@ export async function whileUnchanged(
   })
   let working: Promise<void> | undefined
   try {
-    await engine.whileFrozen(containers, maxPauseMs + FREEZE_MARGIN_MS, () => {
-      const timer = clock.after(maxPauseMs, () => failure.abort(pauseTooLong(maxPauseMs)))
-      working = work(either).finally(() => timer.clear())
-      // The containers resume at the time limit, also if the disk delays the end of the work.
+    await engine.whileFrozen(containers, maxPauseMs, () => {
+      working = work(either)
       return untilAborted(working, either)
     })
+  } catch (error) {
+    failure.abort(error)
+    throw hasCode(error, 'freeze-too-long') ? pauseTooLong(maxPauseMs) : error
   } finally {
     unsubscribe()
     await whenSettled(working)

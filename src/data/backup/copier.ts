@@ -5,9 +5,6 @@ import { failedPrecondition } from '../../shared/base/errors.ts'
 import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { copyVolumes, requireVolume, type CaptureComponents } from './capture.ts'
-import type { DumpComponents } from './dump.ts'
-
-type CopierComponents = CaptureComponents & Pick<DumpComponents, 'makeRoom'>
 
 interface Gathering {
   readonly jobs: VolumeJob[]
@@ -23,11 +20,11 @@ function sourceOf({ operation }: VolumeJob): Copy {
 }
 
 export class VolumeCopier {
-  readonly #components: CopierComponents
+  readonly #components: CaptureComponents
   /** By the id of the operation. */
   readonly #gatherings = new Map<string, Gathering>()
 
-  constructor(components: CopierComponents) {
+  constructor(components: CaptureComponents) {
     this.#components = components
   }
 
@@ -51,7 +48,7 @@ export class VolumeCopier {
   }
 }
 
-async function copyTogether(components: CopierComponents, jobs: readonly VolumeJob[]): Promise<void> {
+async function copyTogether(components: CaptureComponents, jobs: readonly VolumeJob[]): Promise<void> {
   const { clock, disk } = components
   const sources = jobs.map(sourceOf)
   const folders = new Map(jobs.map((job) => [sourceOf(job).name, job.staged.path]))

@@ -23,7 +23,7 @@ export interface DumpComponents {
   readonly clock: Clock
   readonly engine: ContainerEngine
   readonly images: Pick<ImageService, 'ensure'>
-  /** Grows the storage of a staged volume for so many more bytes, if its driver can. */
+  /** See `CaptureComponents`. */
   makeRoom?(folder: string, bytes: number): Promise<void>
 }
 

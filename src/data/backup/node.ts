@@ -18,8 +18,6 @@ export type BackupNodeComponents = CaptureComponents &
   DumpComponents & {
     readonly peers: Peers
     readonly images: Pick<ImageService, 'save'>
-    /** Evicts spare data, so that so many bytes fit into a staged volume. */
-    evictFor(staged: VolumeJob['staged'], bytes: number): Promise<void>
   }
 
 /** Longer than the election of a new leader. */
@@ -119,7 +117,6 @@ export async function restoreVolume(components: BackupNodeComponents, job: Volum
   // An interrupted attempt may have left files.
   await using empty = await workspace.createFolder()
   await copyFolder(empty.path, staged.path, { live: false, since: undefined, clock, signal: job.signal })
-  await components.evictFor(staged, backup.sizeBytes)
   await components.makeRoom?.(staged.path, backup.sizeBytes)
   using space = await claimSpace(clock, staged.path, {
     bytes: backup.sizeBytes,

@@ -170,6 +170,7 @@ async function claimRoom(components: UpgradeComponents, job: VolumeJob, { bytes 
   const purpose = 'the upgrade'
   const newBytes = bytes + Math.min(bytes, LOG_BYTES)
   using claims = new DisposableStack()
+  await components.makeRoom?.(scratch, bytes + newBytes)
   const ofBoth = claims.use(await claimSpace(clock, scratch, { bytes: bytes + newBytes, purpose }))
   await components.makeRoom?.(job.staged.path, newBytes)
   const ofNew = claims.use(await claimSpace(clock, job.staged.path, { bytes: newBytes, purpose }))

@@ -5,37 +5,36 @@
  * is kept for a volume without an origin, which the leader writes only for the volumes of services.
  */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
-import type { KeptData } from '../../runtime/volume/index.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { graceMsOf, listExpiredAt } from '../../shared/disk/retention.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
 import type { PointComponents } from './contract.ts'
 import { ManualPoints } from './manual.ts'
 import { PointOrders } from './orders.ts'
-import { takePeriodicPoints } from './periodic.ts'
+import { PeriodicPoints } from './periodic.ts'
 import { fillFromPoint } from './restore.ts'
-import { listExpiredAt } from './retention.ts'
 import { PointSpace } from './space.ts'
 import { describePoint, PointStore, toDescription, type StoredPoint } from './store.ts'
 
 export type { PointComponents } from './contract.ts'
 
 const PERIOD_MS = 60_000
-/** Protects removed volumes from a wrong clock at the first start, when the node has no earlier date to compare it with. */
-const EXPIRY_GRACE_MS = 3_600_000
+/** Each volume has its own due time. */
+const COPY_CHECK_MS = 10_000
 
 export class RestorePoints {
   readonly store: PointStore
   readonly space: PointSpace
   readonly manual: ManualPoints
+  readonly periodic: PeriodicPoints
   readonly extension: VolumeExtension
   readonly #components: PointComponents
   readonly #orders: PointOrders
   readonly #describing: ReconcileLoop
-  readonly #periodic: ReconcileLoop
+  readonly #snapshotting: ReconcileLoop
+  readonly #copying: ReconcileLoop
   readonly #deleting: ReconcileLoop
-  /** The drafts that an earlier process has left. */
-  #leftovers: readonly KeptData[] | undefined
   #followed: readonly Volume[] = []
   /** When each point was first seen expired, by data id. Monotonic. */
   #expiredSinceMs = new Map<string, number>()
@@ -45,16 +44,22 @@ export class RestorePoints {
     this.store = new PointStore(components)
     this.space = new PointSpace(components, this.store)
     this.manual = new ManualPoints(components, this.store, this.space)
+    this.periodic = new PeriodicPoints(components, this.store, this.space)
     this.#orders = new PointOrders(components, this.store, this.space)
     this.#describing = new ReconcileLoop(components, {
       failed: 'cannot store the origin of a volume; retrying',
       periodMs: PERIOD_MS,
       round: () => this.#describe(components.assigned()),
     })
-    this.#periodic = new ReconcileLoop(components, {
+    this.#snapshotting = new ReconcileLoop(components, {
       failed: 'cannot make restore points; retrying',
       periodMs: PERIOD_MS,
-      round: (signal) => takePeriodicPoints(components, this, signal),
+      round: (signal) => this.periodic.takeSnapshots(signal),
+    })
+    this.#copying = new ReconcileLoop(components, {
+      failed: 'cannot make restore points; retrying',
+      periodMs: COPY_CHECK_MS,
+      round: (signal) => this.periodic.takeCopies(signal),
     })
     this.#deleting = new ReconcileLoop(components, {
       failed: 'cannot delete old restore points; retrying',
@@ -76,8 +81,8 @@ export class RestorePoints {
   }
 
   start(): void {
-    this.#noteLeftovers()
-    this.#periodic.kick()
+    this.#snapshotting.kick()
+    this.#copying.kick()
     this.#deleting.kick()
   }
 
@@ -87,19 +92,15 @@ export class RestorePoints {
     if (assigned.length === this.#followed.length && assigned.every((volume, at) => volume === this.#followed[at]))
       return
     this.#followed = assigned
-    this.#noteLeftovers()
     this.#describing.kick()
     this.#orders.kick()
   }
 
-  /** Must run before this process makes its first draft. */
-  #noteLeftovers(): void {
-    this.#leftovers ??= this.#components.kept.list().filter(({ state }) => state === 'draft')
-  }
-
   async stop(): Promise<void> {
     await Promise.all(
-      [this.manual, this.#orders, this.#describing, this.#periodic, this.#deleting].map((part) => part.stop()),
+      [this.manual, this.#orders, this.#describing, this.#snapshotting, this.#copying, this.#deleting].map((part) =>
+        part.stop(),
+      ),
     )
   }
 
@@ -124,8 +125,7 @@ export class RestorePoints {
 
   async #deleteExpired(): Promise<void> {
     const { clock, kept } = this.#components
-    for (const data of this.#leftovers ?? []) await kept.delete(data)
-    this.#leftovers = []
+    await this.store.deleteAbandoned()
     await kept.correctDates()
     const nowMs = clock.monotonicMs()
     const expired = listExpiredAt(readDate(clock), this.store.list(), (point) => this.#isLive(point))
@@ -133,12 +133,10 @@ export class RestorePoints {
       expired.map(({ data }) => [data.dataId, this.#expiredSinceMs.get(data.dataId) ?? nowMs]),
     )
     for (const point of expired) {
-      const graceMs = point.kind === PointKind.REMOVED ? EXPIRY_GRACE_MS : 0
-      const isDue = nowMs - (this.#expiredSinceMs.get(point.data.dataId) ?? nowMs) >= graceMs
+      const isDue = nowMs - (this.#expiredSinceMs.get(point.data.dataId) ?? nowMs) >= graceMsOf(point)
       if (!isDue || this.store.isInUse(point)) continue
-      await this.store.delete(point)
-      const level = point.kind === PointKind.PERIODIC ? 'debug' : 'info'
-      this.#components.logger[level]({ what: describePoint(point) }, 'deleted expired data')
+      const reason = point.kind === PointKind.PERIODIC ? 'thinning' : 'age'
+      await this.#components.evictions.expire({ what: describePoint(point), reason }, () => this.store.delete(point))
     }
   }
 

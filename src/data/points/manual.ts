@@ -42,8 +42,9 @@ export class ManualPoints {
     return this.#requests.run(async () => {
       signal.throwIfAborted()
       const volumes = volumeIds.map((volumeId) => this.#requireVolume(volumeId))
-      await using capture = new PointCapture(this.#components, this.#space)
-      for (const volume of volumes) await capture.prepare(volume, Infinity, signal)
+      await using capture = new PointCapture(this.#components, this.#store, this.#space)
+      for (const volume of volumes)
+        await capture.prepare(volume, { purpose: 'manual point', maxBytes: Infinity, signal })
       try {
         await capture.take(volumes, { id, isManual: true }, { maxPauseMs: MAX_PAUSE_MS, signal })
       } catch (error) {

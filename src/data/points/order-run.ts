@@ -7,8 +7,7 @@ import {
   type PointOrder,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { hasSameFiles } from '../../runtime/volume/index.ts'
-import { bestEffort } from '../../shared/base/best-effort.ts'
+import { equalsKeptData } from '../../runtime/volume/index.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { conflict, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -24,6 +23,7 @@ const UNMOUNT_WAIT = { tries: 150, pauseMs: 200 }
 const USE_SNAPSHOTS = 'with the driver "replicated", a restore point needs no copy'
 
 export const isFinal = (result: PointResult | undefined): boolean => (result?.state ?? 0) > PointState.READY
+export const isDeclared = ({ pointOrder }: OrderedVolume): boolean => pointOrder.isBestEffort !== true
 const keyOf = ({ id, pointOrder }: OrderedVolume): string => `${id}/${pointOrder.goal}`
 
 interface RunParts {
@@ -65,17 +65,39 @@ export class OrderRun {
 
   /** Takes the point of these volumes at one moment. A volume that cannot be prepared does not stop the others. */
   take(volumes: readonly OrderedVolume[]): void {
-    if (volumes[0] === undefined) return
-    const { id, release, maxPauseMs, isBestEffort } = volumes[0].pointOrder
     for (const volume of volumes) this.#enqueue([volume], () => this.#prepare(volume, PointState.WORKING))
     this.#enqueue(volumes, async (open) => {
-      await this.#parts.capture.take(
-        open,
-        { id, beforeRelease: release, isBestEffort },
-        { maxPauseMs, signal: this.#abort.signal },
-      )
-      for (const volume of open) this.#answerIfTaken(volume)
+      const declared = open.filter(isDeclared)
+      try {
+        await this.#capture(open)
+      } catch (error) {
+        if (declared.length === 0 || declared.length === open.length) throw error
+        // A best-effort point that has joined a declared one must not make it fail.
+        await this.#fail(
+          open.filter((volume) => !isDeclared(volume)),
+          error,
+        )
+        for (const volume of declared) await this.#parts.capture.discard(volume)
+        for (const volume of declared) await this.#prepare(volume, PointState.WORKING)
+        await this.#capture(declared.filter((volume) => !isFinal(this.resultOf(volume))))
+      }
     })
+  }
+
+  async #capture(volumes: readonly OrderedVolume[]): Promise<void> {
+    const order = (volumes.find(isDeclared) ?? volumes[0])?.pointOrder
+    if (order === undefined) return
+    const { id, release, maxPauseMs } = order
+    await this.#parts.capture.take(volumes, { id, beforeRelease: release }, { maxPauseMs, signal: this.#abort.signal })
+    for (const volume of volumes) this.#answerIfTaken(volume)
+  }
+
+  async #fail(volumes: readonly OrderedVolume[], error: unknown): Promise<void> {
+    const open = volumes.filter((volume) => !isFinal(this.resultOf(volume)))
+    const facts = { volumes: open.map(({ name }) => name), error: messageOf(error) }
+    this.#components.logger.info(facts, 'an order for a restore point fails')
+    for (const volume of open) this.#answer(volume, { state: PointState.FAILED, ...explain(error) })
+    for (const volume of open) await this.#parts.capture.discard(volume)
   }
 
   /** Ends the work, and deletes unfinished copies. */
@@ -89,23 +111,16 @@ export class OrderRun {
     void this.#steps.run(async () => {
       const open = volumes.filter((volume) => !isFinal(this.resultOf(volume)))
       if (open.length === 0 || this.#abort.signal.aborted) return
-      try {
-        await work(open)
-      } catch (error) {
-        const facts = { volumes: open.map(({ name }) => name), error: messageOf(error) }
-        this.#components.logger.info(facts, 'an order for a restore point fails')
-        for (const volume of open) this.#answer(volume, { state: PointState.FAILED, ...explain(error) })
-        // `end` tries again.
-        for (const volume of open)
-          await bestEffort('discard an incomplete restore point', () => this.#parts.capture.discard(volume))
-      }
+      await work(open).catch((error: unknown) => this.#fail(open, error))
     })
   }
 
   async #prepare(volume: OrderedVolume, state: PointState): Promise<void> {
     // An earlier process may have taken the point without reporting it.
     if (this.#answerIfTaken(volume)) return
-    await this.#parts.capture.prepare(volume, volume.pointOrder.maxBytes, this.#abort.signal)
+    const { maxBytes, isBestEffort } = volume.pointOrder
+    const purpose = isBestEffort ? 'best-effort point' : 'restore point'
+    await this.#parts.capture.prepare(volume, { purpose, maxBytes, signal: this.#abort.signal })
     this.#answer(volume, { state })
   }
 
@@ -120,7 +135,7 @@ export class OrderRun {
     const { signal } = this.#abort
     using point = this.#parts.store.open(volume, volume.pointOrder.id)
     const { path } = requireVolume(disk, toWanted(volume))
-    const compare = (either: AbortSignal): Promise<boolean> => hasSameFiles(path, point.data.path, either)
+    const compare = (either: AbortSignal): Promise<boolean> => equalsKeptData(point.data, path, clock, either)
     for (let tries = 1; ; tries += 1) {
       try {
         const isSame = await whileUnmounted(disk, volume.name, signal, compare)

@@ -5,7 +5,7 @@ import { MAX_REPORT_ITEMS } from '../../shared/base/volume-limits.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import { PointCapture } from './capture.ts'
 import type { PointComponents } from './contract.ts'
-import { isFinal, OrderRun, type OrderedVolume } from './order-run.ts'
+import { isDeclared, isFinal, OrderRun, type OrderedVolume } from './order-run.ts'
 import type { PointSpace } from './space.ts'
 import type { PointStore } from './store.ts'
 
@@ -64,7 +64,13 @@ export class PointOrders {
     // After a move, the order may come before the node has installed the data.
     const hasArrived = ({ name, secretHash }: Volume): boolean =>
       this.#components.disk.find(name)?.dataId === secretHash
-    for (const [id, volumes] of groups) if (volumes.every(hasArrived)) this.#provideRun(id).follow(volumes)
+    // The declared points of a release get their space first.
+    const isWaiting = (volume: OrderedVolume): boolean =>
+      !isDeclared(volume) &&
+      volume.pointOrder.goal === PointGoal.PREPARE &&
+      this.#isPreparingDeclared(volume.pointOrder.releaseId)
+    for (const [id, volumes] of groups)
+      if (volumes.every(hasArrived)) this.#provideRun(id).follow(volumes.filter((volume) => !isWaiting(volume)))
     const news = ordered.flatMap((volume) => {
       const { id: pointId, goal, result: stored } = volume.pointOrder
       const result = this.#runs.get(pointId)?.resultOf(volume)
@@ -75,10 +81,19 @@ export class PointOrders {
     if (news.length > 0) await this.#components.report(news.slice(0, MAX_REPORT_ITEMS), signal)
   }
 
+  /** Returns true while a declared point of the release waits for its first copy, and space may not suffice for all. */
+  #isPreparingDeclared(releaseId: string): boolean {
+    const own = this.#listOrdered().filter(({ pointOrder }) => pointOrder.releaseId === releaseId)
+    const bytes = own.reduce((sum, { sizeBytes }) => sum + Math.max(0, sizeBytes), 0)
+    // The sizes may be outdated.
+    if (this.#space.fits({ purpose: 'restore point', place: 'disk', bytes: 2 * bytes })) return false
+    return own.some((volume) => isDeclared(volume) && (volume.pointOrder.result?.state ?? 0) < PointState.READY)
+  }
+
   #provideRun(id: string): OrderRun {
     const known = this.#runs.get(id)
     if (known) return known
-    const capture = new PointCapture(this.#components, this.#space)
+    const capture = new PointCapture(this.#components, this.#store, this.#space)
     const run = new OrderRun(this.#components, { store: this.#store, capture, changed: () => this.#loop.kick() })
     this.#runs.set(id, run)
     return run

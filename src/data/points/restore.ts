@@ -1,7 +1,7 @@
 /** Fills the staged volume of a restore from a point on this node. The volume's current data is not touched. */
 import assert from 'node:assert/strict'
 import { PointKind } from '../../../proto/gen/objects.ts'
-import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
+import { claimSpace, copyKeptData, usedSpace } from '../../runtime/volume/index.ts'
 import { conflict } from '../../shared/base/errors.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import type { PointComponents } from './contract.ts'
@@ -27,9 +27,9 @@ export async function fillFromPoint(
 }
 
 async function transfer(
-  { clock, kept, snapshots, makeRoom }: PointComponents,
+  { clock, kept, snapshots }: PointComponents,
   space: PointSpace,
-  { kind, data, isSnapshot }: StoredPoint,
+  { kind, data, isSnapshot, sizeBytes }: StoredPoint,
   { staged, signal }: VolumeJob,
 ): Promise<void> {
   // A removed volume must be able to return also if the disk has no room for a copy.
@@ -43,10 +43,10 @@ async function transfer(
     await kept.link(data, staged, signal)
     return
   }
-  const bytes = (await usedSpace(data.path, signal)) - (await usedSpace(staged.path, signal))
-  await space.makeRoomForRestore(staged, bytes)
-  await makeRoom(staged.path, bytes)
+  const totalBytes = data.point?.increment ? sizeBytes : await usedSpace(data.path, signal)
+  const bytes = totalBytes - (await usedSpace(staged.path, signal))
+  await space.makeRoomIn(staged.path, bytes)
   using claim = await claimSpace(clock, staged.path, { bytes, purpose: `the restored ${staged.name}` })
   const either = AbortSignal.any([signal, claim.signal])
-  await copyFolder(data.path, staged.path, { live: false, since: undefined, clock, signal: either })
+  await copyKeptData(data, staged.path, clock, either)
 }

@@ -1,21 +1,22 @@
 /** Offers restore points for eviction, and asks for the space of new ones and of restores. src/shared/disk decides. */
+import { dirname } from 'node:path'
 import { PointKind } from '../../../proto/gen/objects.ts'
-import { runFileJob } from '../../runtime/file-jobs/index.ts'
-import { usedSpace, type DiskVolume } from '../../runtime/volume/index.ts'
+import { measureFreed, usedSpace } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { DISK_LIMITS, findLack, type Amount, type Space } from '../../shared/base/disk-limits.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { ignoreErrno, resourceExhausted } from '../../shared/base/errors.ts'
+import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { readRecord } from '../../shared/base/read-state.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { computeCopyLack, exceedsPoolBudget, isRunningOut, listSignificant } from '../../shared/disk/plan.ts'
+import { computeCopyLack, COPY_TERMS, isRunningOut, listSignificant, POINT_RANKS } from '../../shared/disk/plan.ts'
 import { planForCopy, planForLiveData, planForShortage } from '../../shared/disk/plan.ts'
-import type { Baseline, CopyNeed, Place } from '../../shared/disk/plan.ts'
+import type { Baseline, CopyNeed, Place, PointRank } from '../../shared/disk/plan.ts'
+import { findOverBudget, rankForDeletion } from '../../shared/disk/retention.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents } from './contract.ts'
-import { rankForDeletion } from './retention.ts'
 import { describePoint, type PointStore, type StoredPoint } from './store.ts'
 
 /** Local volumes and their copies are on the disk, replicated volumes and their snapshots in the pool. */
@@ -28,8 +29,6 @@ const PLACES = ['pool', 'disk'] as const
 const CACHE_ESTIMATE_MS = 60_000
 /** While space is short, the volumes are measured this often. That reads all their folders. */
 const BASELINE_PERIOD_MS = 5 * 60_000
-/** Younger points are exempt from the pool's budget, because the sizes of volumes may be this old. */
-const BUDGET_AGE_MS = 15 * 60_000
 /** A deletion of one of the last points is reported for this time. */
 const LOSS_SHOWN_MS = 24 * 3_600_000
 const LOSSES_KEPT = 10
@@ -40,7 +39,13 @@ interface Loss {
   readonly what: string
 }
 
-type Rank = 'spare' | 'last'
+/** What evicting the points of one volume frees, in this order. */
+interface Measurement {
+  /** The data ids of the volume's other points and drafts, which keep their files. */
+  readonly others: string
+  readonly dataIds: readonly string[]
+  readonly amounts: readonly Amount[]
+}
 
 interface Expiring {
   /** Monotonic. */
@@ -51,10 +56,11 @@ export class PointSpace {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #baselines = new Map<Place, Baseline & Expiring>()
-  /** By data id. The files of a point never change. */
-  readonly #amounts = new Map<string, Amount>()
+  /** By place and volume id. The files of a point never change. */
+  readonly #measurements = new Map<string, Measurement>()
   #caches: (Expiring & { readonly bytes: Promise<number> }) | undefined
   #losses: readonly Loss[] = []
+  #preempt: (() => Promise<void>) | undefined
 
   constructor(components: PointComponents, store: PointStore) {
     this.#components = components
@@ -62,10 +68,9 @@ export class PointSpace {
     bestEffortSync('read the list of evicted restore points', () => {
       this.#losses = readLosses(components.lossFile)
     })
-    for (const place of PLACES) {
-      components.evictions.register('restore-points', { yieldOne: () => this.#evictOne(place, 'spare') }, place)
-      components.evictions.register('protected-points', { yieldOne: () => this.#evictOne(place, 'last') }, place)
-    }
+    for (const place of PLACES)
+      for (const rank of POINT_RANKS)
+        components.evictions.register(rank, { yieldOne: () => this.#evictOne(place, rank) }, place)
   }
 
   /** Call this every few seconds. */
@@ -74,29 +79,39 @@ export class PointSpace {
       this.#baselines.clear()
       return
     }
-    await this.#limitPool()
+    await this.#enforceBudgets()
     for (const place of PLACES) await this.#endShortage(place)
     for (const place of PLACES) await this.#yieldToLiveData(place, signal)
   }
 
   async #endShortage(place: Place): Promise<void> {
     const { evictions } = this.#components
-    if (this.#rank(place).spare.length === 0 || findLack(evictions.measure(place), DISK_LIMITS.short) === undefined)
-      return
-    if ((await this.#listEvictable(place, 'spare')).length === 0) return
+    if (findLack(evictions.measure(place), DISK_LIMITS.short) === undefined) return
+    if ((await this.#listEvictable(place, 'restore-points')).length === 0) return
     // The disk may be what keeps the pool from growing.
     if (place === 'pool') await evictions.apply(planForShortage('disk', 'old-logs'))
     await evictions.apply(planForShortage(place, 'restore-points'))
   }
 
-  /**
-   * Makes room for a new point. A best-effort point evicts only caches, because other points may undo a migration.
-   *
-   * @throws resource-exhausted `no-space` if it would make space short
-   */
-  async require(place: Place, bytes: number, isBestEffort = false): Promise<void> {
-    const need = { purpose: 'restore point', place, bytes } as const
-    await this.#makeRoom(need, !isBestEffort)
+  /** Runs a periodic copy. It is aborted, and must delete its draft, if any other copy lacks space meanwhile. */
+  async whileSpare(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    const needed = new AbortController()
+    const working = work(needed.signal)
+    this.#preempt = () => {
+      needed.abort(resourceExhausted('no-space', 'another copy needs the space'))
+      return whenSettled(working)
+    }
+    await working.finally(() => (this.#preempt = undefined))
+  }
+
+  fits(need: CopyNeed): boolean {
+    return computeCopyLack(need, this.#components.evictions.measure(need.place)) <= 0
+  }
+
+  /** Makes room for a new point. @throws resource-exhausted `no-space` if it would make space short */
+  async require(need: CopyNeed): Promise<void> {
+    const { place } = need
+    await this.#makeRoom(need)
     const lacking = computeCopyLack(need, this.#components.evictions.measure(place))
     if (lacking > 0)
       throw resourceExhausted(
@@ -105,21 +120,29 @@ export class PointSpace {
       )
   }
 
-  /** Evicts caches and spare points, so that so many bytes fit into a staged volume, if that is possible. */
-  makeRoomForRestore({ driver }: Pick<DiskVolume, 'driver'>, bytes: number): Promise<void> {
-    return this.#makeRoom({ purpose: 'restore', place: placeOf(driver.name), bytes })
+  /** Evicts caches and spare points, and grows the pool, so that so many bytes fit into a directory, if that is possible. */
+  async makeRoomIn(
+    folder: string,
+    bytes: number,
+    purpose: 'restore or backup' | 'move' = 'restore or backup',
+  ): Promise<void> {
+    const { snapshots, makeRoom } = this.#components
+    await this.#makeRoom({ purpose, place: snapshots.isInPool(folder) ? 'pool' : 'disk', bytes })
+    await makeRoom(folder, bytes)
   }
 
   /** The caches' size is an estimate. So whether points would help is decided again when the caches are gone. */
-  async #makeRoom(need: CopyNeed, mayEvictPoints = true): Promise<void> {
+  async #makeRoom(need: CopyNeed): Promise<void> {
     const { evictions } = this.#components
     const { place } = need
-    if (computeCopyLack(need, evictions.measure(place)) <= 0) return
-    const points = mayEvictPoints ? await this.#listEvictable(place, 'spare') : []
+    const { last } = COPY_TERMS[need.purpose]
+    if (this.fits(need)) return
+    if (place === 'disk' && need.purpose !== 'periodic point') await this.#preempt?.()
+    const points = await this.#listEvictable(place, last)
     const pointBytes = sum(points.map(({ bytes }) => bytes))
     const spareBytes = pointBytes + (await evictions.measureSpare('disk'))
     await evictions.apply(planForCopy({ ...need, place: 'disk' }, evictions.measure('disk'), spareBytes, 'old-logs'))
-    if (mayEvictPoints) await evictions.apply(planForCopy(need, evictions.measure(place), pointBytes, 'restore-points'))
+    await evictions.apply(planForCopy(need, evictions.measure(place), pointBytes, last))
   }
 
   /** Estimates how many bytes a user must free before this point can be restored; 0 if it fits. */
@@ -127,14 +150,17 @@ export class PointSpace {
     const { clock, evictions } = this.#components
     if (point.isSnapshot || point.kind === PointKind.REMOVED) return 0
     const lacking = computeCopyLack(
-      { purpose: 'restore', place: 'disk', bytes: point.sizeBytes },
+      { purpose: 'restore or backup', place: 'disk', bytes: point.sizeBytes },
       evictions.measure('disk'),
     )
     if (lacking <= 0) return 0
-    const others = this.#rank('disk').spare.filter(({ id }) => id !== point.id)
+    const spare = await this.#listEvictable('disk', 'restore-points')
+    // The point itself stays, with all the files that it shares.
+    const keptBytes = spare.some(({ data }) => data.dataId === point.data.dataId) ? point.sizeBytes : 0
+    const pointBytes = Math.max(0, sum(spare.map(({ bytes }) => bytes)) - keptBytes)
     if (this.#caches === undefined || this.#caches.validUntilMs <= clock.monotonicMs())
       this.#caches = { bytes: evictions.measureSpare('disk'), validUntilMs: clock.monotonicMs() + CACHE_ESTIMATE_MS }
-    const spareBytes = sum(others.map(({ sizeBytes }) => sizeBytes)) + (await this.#caches.bytes)
+    const spareBytes = pointBytes + (await this.#caches.bytes)
     return Math.max(0, Math.ceil(lacking - spareBytes))
   }
 
@@ -162,7 +188,7 @@ export class PointSpace {
           Name,
           Kind,
           Count: own.length,
-          Size: Kind === 'snapshots' ? estimate : sum(own.map(({ sizeBytes }) => sizeBytes)),
+          Size: Kind === 'snapshots' ? estimate : sum(own.map(({ addedBytes }) => addedBytes)),
         }
       }),
     )
@@ -177,25 +203,18 @@ export class PointSpace {
     return { usedBytes: snapshots.measure()?.imageUsedBytes ?? 0, volumeBytes }
   }
 
-  async #limitPool(): Promise<void> {
-    const { clock, assigned } = this.#components
-    if (assigned().length === 0 || !exceedsPoolBudget(this.#measurePool())) return
-    const old = this.#rank('pool').spare.filter(
-      ({ kind, timeMs }) => kind === PointKind.PERIODIC && timeMs < readDate(clock).earliestMs - BUDGET_AGE_MS,
-    )
-    // An idle volume keeps its only point, which takes no space.
-    const oldest = old.find((point) => point !== old.findLast(({ volume }) => volume.id === point.volume.id))
-    if (oldest === undefined) return
-    this.#components.logger.info(
-      { what: describePoint(oldest) },
-      'evicting a restore point that exceeds the budget of the pool',
-    )
-    await this.#delete(oldest)
+  async #enforceBudgets(): Promise<void> {
+    const { clock, assigned, evictions } = this.#components
+    const pool = assigned().length === 0 ? undefined : this.#measurePool()
+    const use = { pool, diskBytes: evictions.measure('disk').totalBytes }
+    const point = findOverBudget(this.#store.list(), use, readDate(clock).earliestMs)
+    if (point === undefined || this.#store.isInUse(point)) return
+    await evictions.expire({ what: describePoint(point), reason: 'budget' }, () => this.#delete(point))
   }
 
   /** Lets the last points yield if more space was used up than is left, and most of it by volumes. */
   async #yieldToLiveData(place: Place, signal: AbortSignal): Promise<void> {
-    if (this.#rank(place).last.length === 0) {
+    if (this.#listProtected(place).length === 0) {
       this.#baselines.delete(place)
       return
     }
@@ -241,37 +260,72 @@ export class PointSpace {
     await writeDurably(lossFile, JSON.stringify(this.#losses)).catch(ignoreErrno('ENOSPC'))
   }
 
-  #rank(place: Place): Record<Rank, readonly StoredPoint[]> {
-    const { spare, last } = rankForDeletion(this.#store.list())
-    const mayGo = (point: StoredPoint): boolean => placeOf(point.data.driver) === place && !this.#store.isInUse(point)
-    return { spare: spare.filter(mayGo), last: last.filter(mayGo) }
+  /** Returns the points of these ranks that are not in use, in the order of their eviction. */
+  #listRanked(place: Place, ranks: readonly PointRank[]): readonly StoredPoint[] {
+    const ranked = rankForDeletion(this.#store.list())
+    return ranks
+      .flatMap((rank) => ranked[rank])
+      .filter((point) => placeOf(point.data.driver) === place && !this.#store.isInUse(point))
   }
 
-  /** Returns the points whose eviction would help, in their order. */
-  async #listEvictable(place: Place, rank: Rank): Promise<readonly (StoredPoint & Amount)[]> {
-    const existing = new Set(this.#store.listRestorable().map(({ data }) => data.dataId))
-    for (const dataId of this.#amounts.keys()) if (!existing.has(dataId)) this.#amounts.delete(dataId)
-    const measured: (StoredPoint & Amount)[] = []
-    for (const point of this.#rank(place)[rank])
-      if (existing.has(point.data.dataId)) measured.push({ ...point, ...(await this.#measurePoint(point)) })
-    return listSignificant(measured, this.#components.evictions.measure(place))
+  #listProtected(place: Place): readonly StoredPoint[] {
+    return this.#listRanked(place, ['last-best-effort-points', 'protected-points'])
   }
 
-  /** The recorded size may be outdated, and says nothing about inodes. Periodic snapshots are too many to read. */
-  async #measurePoint({ kind, data }: StoredPoint): Promise<Amount> {
-    if (kind === PointKind.PERIODIC) return { bytes: Number.MAX_SAFE_INTEGER, files: Number.MAX_SAFE_INTEGER }
-    const options = { clock: this.#components.clock, mayHang: false }
-    const amount =
-      this.#amounts.get(data.dataId) ?? (await runFileJob('measureWritten', { root: data.path, sinceMs: 0 }, options))
-    this.#amounts.set(data.dataId, amount)
-    return amount
+  /**
+   * Returns the points up to a rank whose eviction would help, in their order. The points of a volume share their files, so
+   * they help together or not at all.
+   */
+  async #listEvictable(place: Place, last: PointRank): Promise<readonly (StoredPoint & Amount)[]> {
+    const all = this.#listRanked(place, POINT_RANKS)
+    const allowed = this.#listRanked(place, POINT_RANKS.slice(0, POINT_RANKS.indexOf(last) + 1))
+    const series = Map.groupBy(all, ({ volume }) => `${place}/${volume.id}`)
+    for (const key of this.#measurements.keys())
+      if (key.startsWith(place) && !series.has(key)) this.#measurements.delete(key)
+    const groups = []
+    for (const [key, own] of series) {
+      const points = allowed.filter(({ volume }) => volume.id === own[0]?.volume.id)
+      if (points.length === 0) continue
+      const amounts = await this.#measureSeries(key, own)
+      const measured = points.map((point, at) => ({ ...point, bytes: 0, files: 0, ...amounts[at] }))
+      groups.push({
+        measured,
+        bytes: sum(measured.map(({ bytes }) => bytes)),
+        files: sum(measured.map(({ files }) => files)),
+      })
+    }
+    const helping = listSignificant(groups, this.#components.evictions.measure(place)).flatMap(
+      ({ measured }) => measured,
+    )
+    return allowed.flatMap(({ data }) => helping.find((each) => each.data === data) ?? [])
   }
 
-  async #evictOne(place: Place, rank: Rank): Promise<string | false> {
-    const point = (await this.#listEvictable(place, rank)).find((each) => !this.#store.isInUse(each))
+  /** The recorded sizes say nothing about inodes and shared files. Evicting the first points leaves a result valid. */
+  async #measureSeries(key: string, points: readonly StoredPoint[]): Promise<readonly Amount[]> {
+    // Periodic snapshots are too many to read.
+    if (points.some(({ isSnapshot, kind }) => isSnapshot && kind === PointKind.PERIODIC))
+      return points.map(() => ({ bytes: Number.MAX_SAFE_INTEGER, files: Number.MAX_SAFE_INTEGER }))
+    const dataIds = points.map(({ data }) => data.dataId)
+    const others = this.#components.kept
+      .list()
+      .flatMap(({ name, dataId }) => (name === points[0]?.data.name && !dataIds.includes(dataId) ? dataId : []))
+      .join()
+    const known = this.#measurements.get(key)
+    if (known?.others === others && known.dataIds.slice(-points.length).join() === dataIds.join())
+      return known.amounts.slice(-points.length)
+    const amounts = await measureFreed(
+      points.map(({ data }) => (data.point?.increment ? dirname(data.path) : data.path)),
+    )
+    this.#measurements.set(key, { others, dataIds, amounts })
+    return amounts
+  }
+
+  async #evictOne(place: Place, last: PointRank): Promise<string | false> {
+    const point = (await this.#listEvictable(place, last)).find((each) => !this.#store.isInUse(each))
     if (point === undefined) return false
+    const isProtected = this.#listProtected(place).some(({ data }) => data.dataId === point.data.dataId)
     await this.#delete(point)
-    if (rank === 'last') await this.#noteLoss(describePoint(point))
+    if (isProtected) await this.#noteLoss(describePoint(point))
     return describePoint(point)
   }
 

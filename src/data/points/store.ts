@@ -1,7 +1,10 @@
 /** One list of all that this node can restore, and which of it is in use. */
+import { dirname } from 'node:path'
 import { PointKind, RestorePoint, Volume } from '../../../proto/gen/objects.ts'
-import type { KeptData } from '../../runtime/volume/index.ts'
+import { measureFreed, type KeptData, type LiveVolume } from '../../runtime/volume/index.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents } from './contract.ts'
@@ -12,6 +15,9 @@ export interface StoredPoint extends RestorePoint {
   /** It is in the pool, and shares its unchanged blocks with the volume. */
   readonly isSnapshot: boolean
   readonly isBestEffort: boolean
+  readonly isOfEachMinute: boolean
+  /** The space that it does not share with earlier points. Unknown for a snapshot. */
+  readonly addedBytes: number
 }
 
 /** Returns what stays with a volume's data: enough to create it again, with its owner and its placement. */
@@ -29,8 +35,13 @@ export function describePoint({ id, kind, volume, beforeRelease }: StoredPoint):
 export class PointStore {
   readonly #components: Pick<PointComponents, 'kept' | 'assigned' | 'nodeId'>
   readonly #readers = new Set<StoredPoint>()
+  readonly #converted = new WeakMap<KeptData, StoredPoint>()
   /** Data ids. */
   readonly #deleting = new Set<string>()
+  /** The data ids of the drafts that a capture is filling. */
+  readonly #drafts = new Set<string>()
+  /** Keeps a new draft from counting as abandoned. */
+  readonly #drafting = new SerialQueue()
 
   constructor(components: Pick<PointComponents, 'kept' | 'assigned' | 'nodeId'>) {
     this.#components = components
@@ -42,13 +53,47 @@ export class PointStore {
     return kept
       .list()
       .filter(({ state, dataId }) => state !== 'draft' && state !== 'revived' && !this.#deleting.has(dataId))
-      .map((data) => toPoint(data, nodeId()))
+      .map((data) => this.#convert(data, nodeId()))
       .sort((a, b) => a.timeMs - b.timeMs)
+  }
+
+  #convert(data: KeptData, nodeId: string): StoredPoint {
+    const known = this.#converted.get(data)
+    const point = known?.nodeId === nodeId ? known : toPoint(data, nodeId)
+    this.#converted.set(data, point)
+    return point
   }
 
   /** Leaves out snapshots whose pool is missing, or whose deletion was interrupted. */
   listRestorable(): readonly StoredPoint[] {
     return this.list().filter(({ data }) => pathExists(data.path))
+  }
+
+  /** Returns the points of a volume that share their files, the oldest first. */
+  listIncremental(volumeId: string): readonly StoredPoint[] {
+    return this.list().filter(
+      ({ volume, data }) => volume.id === volumeId && data.point?.increment && pathExists(data.path),
+    )
+  }
+
+  /** Call `releaseDraft` when it is sealed, or no longer needed. */
+  createDraft(volume: LiveVolume): Promise<KeptData> {
+    return this.#drafting.run(async () => {
+      const draft = await this.#components.kept.createDraft(volume)
+      this.#drafts.add(draft.dataId)
+      return draft
+    })
+  }
+
+  releaseDraft({ dataId }: KeptData): void {
+    this.#drafts.delete(dataId)
+  }
+
+  /** Deletes the drafts that a crash or a failed deletion has left. */
+  async deleteAbandoned(): Promise<void> {
+    const { kept } = this.#components
+    const isAbandoned = ({ state, dataId }: KeptData): boolean => state === 'draft' && !this.#drafts.has(dataId)
+    for (const data of await this.#drafting.run(async () => kept.list().filter(isAbandoned))) await kept.delete(data)
   }
 
   find(volumeId: string, id: string): StoredPoint | undefined {
@@ -60,8 +105,9 @@ export class PointStore {
     const point = this.find(volume.id, id)
     if (point === undefined)
       throw notFound('no-restore-point', `the node no longer has the restore point ${id} of volume ${volume.name}`)
-    this.#readers.add(point)
-    return { ...point, [Symbol.dispose]: () => void this.#readers.delete(point) }
+    const opened: StoredPoint & Disposable = { ...point, [Symbol.dispose]: () => void this.#readers.delete(opened) }
+    this.#readers.add(opened)
+    return opened
   }
 
   /** Returns true while the point is read, or a restore or a release names it. */
@@ -82,7 +128,23 @@ export class PointStore {
     if (this.isInUse(point))
       throw conflict('point-in-use', `a restore or a release uses the restore point ${id} of volume ${volume.name}`)
     this.#deleting.add(data.dataId)
-    await this.#components.kept.delete(data).finally(() => this.#deleting.delete(data.dataId))
+    await this.#deleteData(point).finally(() => this.#deleting.delete(data.dataId))
+  }
+
+  /** The next point inherits the space that stays in use. That is only bookkeeping, so it never prevents a deletion. */
+  async #deleteData({ volume, data, timeMs }: StoredPoint): Promise<void> {
+    const { kept } = this.#components
+    const increment = kept.list().find(({ dataId }) => dataId === data.dataId)?.point?.increment
+    const next = increment && this.listIncremental(volume.id).find((each) => each.timeMs >= timeMs)
+    if (increment === undefined || next === undefined) return kept.delete(data)
+    let freedBytes = 0
+    await bestEffort('measure a restore point', async () => {
+      freedBytes = (await measureFreed([dirname(data.path)]))[0]?.bytes ?? 0
+    })
+    await kept.delete(data)
+    await bestEffort('record the size of a restore point', () =>
+      kept.addBytes(next.data, increment.addedBytes - freedBytes),
+    )
   }
 }
 
@@ -96,6 +158,8 @@ function toPoint(data: KeptData, nodeId: string): StoredPoint {
     data,
     isSnapshot: data.driver === REPLICATED,
     isBestEffort: point?.isBestEffort === true,
+    isOfEachMinute: point?.changeMark !== undefined,
+    addedBytes: point?.increment?.addedBytes ?? sizeBytes,
   }
   if (point?.isManual === true) return { ...common, id: point.id, kind: PointKind.MANUAL }
   if (point !== undefined) {

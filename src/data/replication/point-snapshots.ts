@@ -13,6 +13,10 @@ export class PointSnapshots {
     this.#pool = pool
   }
 
+  isInPool(folder: string): boolean {
+    return this.#pool.contains(folder)
+  }
+
   /** Does the slow part of `take`, for which no container has to be frozen. */
   sync(): Promise<void> {
     return this.#pool.sync()

@@ -15,6 +15,7 @@ import { rename, rm, writeFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { dirname, join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
+import { POOL_LIMITS } from '../../shared/base/disk-limits.ts'
 import { syncFolder } from '../../shared/base/durable-file.ts'
 import { dataLoss, failedPrecondition, resourceExhausted } from '../../shared/base/errors.ts'
 import { libc } from '../../shared/base/libc.ts'
@@ -24,12 +25,6 @@ import { BTRFS_MAGIC, deleteSubvolume, runDiskTool } from './btrfs.ts'
 
 const MIB = 1024 ** 2
 const GIB = 1024 ** 3
-/** The file grows when less than this, or less than a quarter of the used space, is free. */
-const HEADROOM_BYTES = GIB
-/** The file leaves this much of the disk to the rest of the node. */
-const DISK_RESERVE_BYTES = GIB
-/** Below this, copies are not received, so that the volumes of this node can still be written. */
-const TIGHT_BYTES = 256 * MIB
 /** `discard` would give blocks of the file back to the disk. A read must not count as a change. */
 const MOUNT_OPTIONS = 'loop,noatime,nodiscard'
 
@@ -78,6 +73,10 @@ export class Pool {
 
   get probeFile(): string {
     return join(this.#root, 'write-probe')
+  }
+
+  contains(folder: string): boolean {
+    return folder.startsWith(`${this.#root}/`)
   }
 
   path(shelf: Shelf, ...names: readonly string[]): string {
@@ -161,21 +160,22 @@ export class Pool {
   }
 
   get isTight(): boolean {
-    return measure(this.#root).freeBytes < TIGHT_BYTES
+    return measure(this.#root).freeBytes < POOL_LIMITS.tightBytes
   }
 
   /** The free space that the pool would have if it grew as far as the disk allows. */
   get roomBytes(): number {
     const image = this.#image
-    const growthBytes = image !== undefined && pathExists(image) ? measure(image).freeBytes - DISK_RESERVE_BYTES : 0
+    const growthBytes =
+      image !== undefined && pathExists(image) ? measure(image).freeBytes - POOL_LIMITS.diskReserveBytes : 0
     return measure(this.#root).freeBytes + Math.max(0, growthBytes)
   }
 
-  /** The pool's size and free space if it grew as far as it can. It does not grow by less than `TIGHT_BYTES`. */
+  /** The pool's size and free space if it grew as far as it can. It does not grow by less than `POOL_LIMITS.tightBytes`. */
   get space(): { readonly totalBytes: number; readonly freeBytes: number } {
     const now = measure(this.#root)
     const growthBytes = this.roomBytes - now.freeBytes
-    return growthBytes < TIGHT_BYTES
+    return growthBytes < POOL_LIMITS.tightBytes
       ? now
       : { totalBytes: now.totalBytes + growthBytes, freeBytes: now.freeBytes + growthBytes }
   }
@@ -190,7 +190,7 @@ export class Pool {
     await this.#changes.run(async () => {
       const { totalBytes, freeBytes } = measure(this.#root)
       const usedBytes = totalBytes - freeBytes
-      const headroomBytes = Math.max(HEADROOM_BYTES, usedBytes / 4)
+      const headroomBytes = Math.max(POOL_LIMITS.headroomBytes, usedBytes / 4)
       const missingBytes = Math.max(usedBytes, reservedBytes) + headroomBytes - totalBytes
       if (missingBytes <= 0) return
       // A reservation that cannot be kept must not take the whole disk.
@@ -206,12 +206,12 @@ export class Pool {
 
   /** Grows the pool for data that is about to be written to `folder`. Does nothing if that is elsewhere, or cannot fit. */
   async makeRoom(folder: string, bytes: number): Promise<void> {
-    if (!folder.startsWith(`${this.#root}/`)) return
+    if (!this.contains(folder)) return
     await this.open()
     await this.#changes.run(async () => {
       const missingBytes = bytes - measure(this.#root).freeBytes
       // The node's other volumes keep their headroom, and btrfs needs space for its own records.
-      const wantedBytes = missingBytes + Math.max(HEADROOM_BYTES, bytes / 4)
+      const wantedBytes = missingBytes + Math.max(POOL_LIMITS.headroomBytes, bytes / 4)
       if (wantedBytes > 0) await this.#grow(missingBytes, wantedBytes)
     })
   }
@@ -220,8 +220,8 @@ export class Pool {
   async #grow(leastBytes: number, wantedBytes: number): Promise<number> {
     const image = this.#image
     if (image === undefined || !pathExists(image)) return 0
-    const bytes = Math.floor(Math.min(wantedBytes, measure(image).freeBytes - DISK_RESERVE_BYTES) / MIB) * MIB
-    if (bytes < Math.max(leastBytes, TIGHT_BYTES)) return 0
+    const bytes = Math.floor(Math.min(wantedBytes, measure(image).freeBytes - POOL_LIMITS.diskReserveBytes) / MIB) * MIB
+    if (bytes < Math.max(leastBytes, POOL_LIMITS.tightBytes)) return 0
     await allocate(image, statSync(image).size + bytes)
     await this.#useWholeImage()
     return bytes
@@ -248,10 +248,10 @@ async function allocate(file: string, bytes: number): Promise<void> {
 }
 
 async function createImage(image: string): Promise<void> {
-  const bytes = 1.5 * HEADROOM_BYTES
+  const bytes = 1.5 * POOL_LIMITS.headroomBytes
   const unfinished = `${image}.new`
   await rm(unfinished, { force: true })
-  if (measure(dirname(image)).freeBytes < bytes + DISK_RESERVE_BYTES)
+  if (measure(dirname(image)).freeBytes < bytes + POOL_LIMITS.diskReserveBytes)
     throw resourceExhausted('pool-full', `replicated volumes need 2.5 GiB of free space in ${dirname(image)}`)
   try {
     await writeFile(unfinished, '', { mode: 0o600 })

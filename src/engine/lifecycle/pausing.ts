@@ -112,7 +112,9 @@ async function freezeDuring<T>(
       context.options.clock.after(limitMs, () => late.abort(tooLong)),
       (timer) => timer.clear(),
     )
-    await allOrNone(active, undefined, (container) => freeze(context, container))
+    // One process that waits for the disk must not keep the others frozen beyond the limit.
+    const freezing = allOrNone(active, undefined, (container) => freeze(context, container))
+    await untilAborted(freezing, late.signal)
     const result = await untilAborted(work(), late.signal)
     const resumed = running.find((container) => !context.cgroups.isFrozen(cgroupOf(context, container)))
     if (resumed) throw interrupted(resumed)

@@ -12,11 +12,14 @@ import {
   type Volume,
   type VolumeOperation,
 } from '../../../proto/gen/objects.ts'
-import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
+import { INCREMENTAL_POINTS_LEVEL, RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
+import { hasSeveralTasks, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
+import { mayBeUnsaved } from './writers.ts'
 
 /** With `off`, a service's volumes get no restore points. With `required`, a release fails if it cannot make one. */
 export const POINTS_LABEL = 'essaim.restore-points'
@@ -37,6 +40,8 @@ export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | unde
   const releases = view.byName('release', stack)
   const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
   const disposable = view.byName('gitSource', ownerOf(volume.labels)).length > 0
+  const isDeployed = releases.some(({ periodicPoints }) => periodicPoints)
+  const mayPause = services.every((service) => mayPauseUnasked(view, service, stack))
   return {
     ...before,
     stack,
@@ -46,7 +51,22 @@ export function computeOrigin(view: ReadView, volume: Volume): DataOrigin | unde
     nodeIds,
     disposable,
     periodic: !disposable && services.some(({ spec }) => spec?.annotations?.labels[POINTS_LABEL] !== 'off'),
+    ...(hasIncrementalPoints(view) && {
+      incremental: true,
+      periodicCopies: isDeployed && mayPause && !disposable && !mayBeUnsaved(view, volume),
+    }),
   }
+}
+
+export const hasIncrementalPoints = (view: ReadView): boolean =>
+  (view.cluster()?.featureLevel ?? 0) >= INCREMENTAL_POINTS_LEVEL
+
+/** The peers of a database could take a pause for a failure. */
+function mayPauseUnasked(view: ReadView, service: Service, stack: string): boolean {
+  const { annotations, task } = service.spec ?? {}
+  if (ownerOf(annotations?.labels) !== stack || annotations?.labels[POINTS_LABEL] === 'off') return false
+  if (needsPeers(findServiceDatabase(task)?.database.kind ?? '', task)) return false
+  return !hasSeveralTasks(service) || !runsDatabase(view, service)
 }
 
 /** Among several stacks that use a volume, its owner counts. */

@@ -17,11 +17,10 @@ import type { PointReport } from '../../../proto/gen/volumes.ts'
 import { RESTORE_POINTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { formatSize } from '../../shared/base/units.ts'
+import { MAX_COPIED_POINT_BYTES } from '../../shared/base/volume-limits.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 
-/** Almost every release has a migration. Copying more would delay each by more than half a minute. */
-const DEFAULT_MAX_BYTES = 5e9
 /** Clients wait this long for a frozen database without failing. */
 const DEFAULT_MAX_PAUSE_MS = 10_000
 const MAX_REASON_LENGTH = 1_000
@@ -55,7 +54,7 @@ const isMove = (operation: VolumeOperation | undefined): boolean => operation?.k
 export function findPointObstacle(
   view: ReadView,
   volume: Volume,
-  maxBytes = DEFAULT_MAX_BYTES,
+  maxBytes = MAX_COPIED_POINT_BYTES,
 ): PointObstacle | undefined {
   const node = view.get('node', volume.nodeId)
   if (node === undefined || node.status?.state === NodeState.DOWN)
@@ -81,7 +80,7 @@ export function orderPoint(view: WriteView, volumes: readonly Pick<Volume, 'id'>
     goal,
     image = '',
     required = false,
-    maxBytes = DEFAULT_MAX_BYTES,
+    maxBytes = MAX_COPIED_POINT_BYTES,
     maxPauseMs = DEFAULT_MAX_PAUSE_MS,
   } = order
   const release = view.get('release', order.release)?.number ?? 0

@@ -5,10 +5,11 @@
  * can set the change time (ctime). So before each pass, the source lists the files with a later change time than the start
  * of the pass before, and the receiver makes its copies of them look different.
  */
-import { closeSync, fstatSync, openSync, utimesSync } from 'node:fs'
-import { truncate } from 'node:fs/promises'
+import { hash } from 'node:crypto'
+import { closeSync, constants, fstatSync, openSync, statSync, utimesSync, type Stats } from 'node:fs'
 import { uptime } from 'node:os'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Amount } from '../../shared/base/disk-limits.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import {
@@ -16,7 +17,8 @@ import {
   OPEN_FOLDER,
   OPEN_PATH,
   openInRoot,
-  openSealed,
+  sealTree,
+  type TreeEntry,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
   walk,
@@ -33,7 +35,7 @@ export interface PassMark {
 const MARGIN_MS = 2_000
 /** The modification time of an outdated copy, in seconds. Unlike 0, no real file is likely to have it. */
 const OUTDATED_TIME = 86_400.123
-const BLOCK_BYTES = 512
+const SECTOR_BYTES = 512
 /** Keeps a sum of times exact. */
 const FINGERPRINTS = 2 ** 52
 
@@ -50,56 +52,75 @@ export async function markPass(folder: string, clock: Clock): Promise<PassMark> 
   return mark
 }
 
-/**
- * Yields the paths of the regular files that may have changed since the mark, as byte strings. Yields all of them without
- * a mark, and after the clock was set.
- */
-export async function* changedFiles(folder: string, mark: PassMark | undefined, clock: Clock): AsyncGenerator<string> {
+/** Returns the earliest change time that counts as a change. Any does without a mark, and after the clock was set. */
+function toSinceMs(mark: PassMark | undefined, clock: Clock): number {
   const isUsable = mark !== undefined && Math.abs(readClock(clock).bootMs - mark.bootMs) < MARGIN_MS / 2
-  const sinceMs = isUsable ? mark.wallMs - MARGIN_MS : -Infinity
-  const root = openSealed(folder, 'read')
-  try {
-    // Renaming a folder gives all files below it other paths, but sets only the times of the folder and its parent.
-    const changedFolders = new Set(fstatSync(root).ctimeMs >= sinceMs ? [''] : [])
-    let renamed: string | undefined
-    for await (const { path, stats } of entriesBelow(root)) {
-      if (renamed !== undefined && !path.startsWith(renamed)) renamed = undefined
-      const hasChanged = stats.ctimeMs >= sinceMs
-      if (stats.isFile() && (hasChanged || renamed !== undefined)) yield path
-      if (!stats.isDirectory() || !hasChanged || renamed !== undefined) continue
-      if (changedFolders.has(path.slice(0, path.lastIndexOf('/') + 1))) renamed = `${path}/`
-      else changedFolders.add(`${path}/`)
-    }
-  } finally {
-    closeSync(root)
+  return isUsable ? mark.wallMs - MARGIN_MS : -Infinity
+}
+
+export interface ScannedEntry extends TreeEntry {
+  /** It may have changed, or have come to this path, since the mark. */
+  readonly isChanged: boolean
+}
+
+/** Returns a number that differs after the directory was renamed or replaced. */
+export const identifyDirectory = ({ path, stats }: TreeEntry): number =>
+  hash('sha256', `${stats.ino}/${path}`, 'buffer').readUIntBE(0, 6)
+
+/** Yields everything below a directory. @param known the directories of the last pass, which were not renamed since */
+export async function* scanChanges(
+  folder: string,
+  mark: PassMark | undefined,
+  clock: Clock,
+  known: ReadonlySet<number> = new Set(),
+): AsyncGenerator<ScannedEntry> {
+  const sinceMs = toSinceMs(mark, clock)
+  using root = sealTree(folder, 'read')
+  // Renaming a folder gives all files below it other paths, but sets only the times of the folder and its parent.
+  const changedFolders = new Set(fstatSync(root.fd).ctimeMs >= sinceMs ? [''] : [])
+  let renamed: string | undefined
+  for await (const entry of entriesBelow(root.fd)) {
+    const { path, stats } = entry
+    if (renamed !== undefined && !path.startsWith(renamed)) renamed = undefined
+    const hasChanged = stats.ctimeMs >= sinceMs
+    yield { ...entry, isChanged: hasChanged || renamed !== undefined }
+    if (!stats.isDirectory() || !hasChanged || renamed !== undefined) continue
+    const hasChangedParent = changedFolders.has(path.slice(0, path.lastIndexOf('/') + 1))
+    if (known.size > 0 ? !known.has(identifyDirectory(entry)) : hasChangedParent) renamed = `${path}/`
+    else changedFolders.add(`${path}/`)
   }
 }
 
-/** Makes rsync compare the content of these files. The paths may be hostile. Those that are no files are skipped. */
-export function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
-  return changeFiles(folder, paths, (file) => utimesSync(file, OUTDATED_TIME, OUTDATED_TIME))
+/** Yields the paths of the regular files that may have changed since the mark, as byte strings. */
+export async function* changedFiles(folder: string, mark: PassMark | undefined, clock: Clock): AsyncGenerator<string> {
+  for await (const { path, stats, isChanged } of scanChanges(folder, mark, clock))
+    if (isChanged && stats.isFile()) yield path
 }
 
-/**
- * As `markOutdated`, for a copy within the node. rsync reuses no blocks there, but keeps the old file until the new one is
- * complete. A volume with one large file would need its space twice.
- */
-export function truncateOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
-  return changeFiles(folder, paths, (file) => truncate(file))
-}
-
-async function changeFiles(
+/** Returns true if anything in the directory may have changed since the mark. It reads no content. */
+export async function hasChangedSince(
   folder: string,
-  paths: AsyncIterable<string>,
-  change: (file: string) => Promise<void> | void,
-) {
+  mark: PassMark,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<boolean> {
+  if (statSync(folder).ctimeMs >= toSinceMs(mark, clock)) return true
+  for await (const { isChanged } of scanChanges(folder, mark, clock)) {
+    signal.throwIfAborted()
+    if (isChanged) return true
+  }
+  return false
+}
+
+/** Makes rsync compare the content of these files. The paths may be hostile. Those that are no files are skipped. */
+export async function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
   const root = openSync(folder, OPEN_FOLDER)
   try {
     for await (const path of paths) {
       const fd = openExisting(root, path)
       if (fd === undefined) continue
       try {
-        if (fstatSync(fd).isFile()) await change(`/proc/self/fd/${fd}`)
+        if (fstatSync(fd).isFile()) utimesSync(`/proc/self/fd/${fd}`, OUTDATED_TIME, OUTDATED_TIME)
       } finally {
         closeSync(fd)
       }
@@ -109,11 +130,19 @@ async function changeFiles(
   }
 }
 
-function openExisting(root: number, path: string): number | undefined {
+/** Opens a hostile path (OPEN_PATH) without following any link. Returns undefined if it leads nowhere. */
+export function openExisting(root: number, path: string): number | undefined {
   return unlessErrno(['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'], () =>
-    openInRoot(root, Buffer.from(path, 'latin1'), OPEN_PATH, RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS),
+    openInRoot(
+      root,
+      Buffer.from(path, 'latin1'),
+      OPEN_PATH | constants.O_NOFOLLOW,
+      RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS,
+    ),
   )
 }
+
+export const allocatedBytes = ({ blocks }: Stats): number => blocks * SECTOR_BYTES
 
 export interface FolderSurvey {
   /** The disk space that a copy of the folder needs. Holes and further hard links need none. */
@@ -127,7 +156,7 @@ export async function surveyFolder(folder: string, signal?: AbortSignal): Promis
   let fingerprint = 0
   await walk(folder, (_path, stats) => {
     signal?.throwIfAborted()
-    bytes += (stats.blocks * BLOCK_BYTES) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
+    bytes += allocatedBytes(stats) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
     fingerprint = (fingerprint + Math.round(stats.ctimeMs)) % FINGERPRINTS
   })
   return { bytes: Math.ceil(bytes), fingerprint }
@@ -136,4 +165,28 @@ export async function surveyFolder(folder: string, signal?: AbortSignal): Promis
 /** Returns `FolderSurvey.bytes`. */
 export async function usedSpace(folder: string, signal?: AbortSignal): Promise<number> {
   return (await surveyFolder(folder, signal)).bytes
+}
+
+/** Files with several links are remembered up to this number. Further ones count as not freed. */
+const MAX_SHARED_FILES = 500_000
+
+/** Returns what deleting each directory would free, after those before it. A file counts where its last link is. */
+export async function measureFreed(folders: readonly string[]): Promise<readonly Amount[]> {
+  const linksSeen = new Map<number, number>()
+  const amounts: Amount[] = []
+  for (const folder of folders) {
+    const freed = { bytes: 0, files: 0 }
+    amounts.push(freed)
+    using tree = unlessErrno(['ENOENT'], () => sealTree(folder, 'read'))
+    if (tree === undefined) continue
+    for await (const { stats } of entriesBelow(tree.fd)) {
+      const links = (linksSeen.get(stats.ino) ?? 0) + 1
+      linksSeen.delete(stats.ino)
+      if (stats.isDirectory() || links >= stats.nlink) {
+        freed.bytes += allocatedBytes(stats)
+        freed.files += 1
+      } else if (linksSeen.size < MAX_SHARED_FILES) linksSeen.set(stats.ino, links)
+    }
+  }
+  return amounts
 }

@@ -1,37 +1,44 @@
 /** Keeps a copy of a volume from filling the disk. */
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { computeRoom, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
+import { computeRoom, DISK_LIMITS, type SpaceLimit } from '../../shared/base/disk-limits.ts'
 import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import { resourceExhausted } from '../../shared/base/errors.ts'
 
 /** A fast disk writes about 50 MB in this time. */
 const SPACE_CHECK_MS = 50
 
-async function spareBytes(folder: string): Promise<number> {
-  return computeRoom(await diskSpace(folder), DISK_LIMITS.copies)
+interface Claim {
+  readonly bytes: number
+  /** What needs the space: "a copy of volume db". */
+  readonly purpose: string
+  readonly limit?: SpaceLimit
+}
+
+async function spareBytes(folder: string, limit: SpaceLimit): Promise<number> {
+  return computeRoom(await diskSpace(folder), limit)
 }
 
 /**
  * Checks that `bytes` fit into the folder. Returns a signal that aborts if the disk fills nevertheless, because services
  * write to it too.
  *
- * @param purpose what needs the space: "a copy of volume db"
  * @throws resource-exhausted `no-space`
  */
 export async function claimSpace(
   clock: Clock,
   folder: string,
-  { bytes, purpose }: { readonly bytes: number; readonly purpose: string },
+  { bytes, purpose, limit = DISK_LIMITS.copies }: Claim,
 ): Promise<Disposable & { readonly signal: AbortSignal }> {
-  const spare = await spareBytes(folder)
+  const spare = await spareBytes(folder, limit)
   if (bytes > spare) {
     const [needed = '', left = ''] = [bytes, Math.max(0, spare)].map((each) => `${Math.ceil(each / 1e6)} MB`)
     throw resourceExhausted('no-space', `${purpose} needs ${needed}, but the disk can spare only ${left}`)
   }
   const full = new AbortController()
   const check = async (): Promise<void> => {
-    if ((await spareBytes(folder)) < 0) full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
+    if ((await spareBytes(folder, limit)) < 0)
+      full.abort(resourceExhausted('no-space', `${purpose} would fill the disk`))
   }
   const timer = clock.every(SPACE_CHECK_MS, () => void bestEffort('check the free space', check))
   return { signal: full.signal, [Symbol.dispose]: () => timer.clear() }

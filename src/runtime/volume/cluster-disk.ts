@@ -19,8 +19,10 @@ import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders 
 import { driverOf, formatCreationTime, isRecoverable, toState, type VolumeState, type VolumeTable } from './table.ts'
 
 export interface RetiredCopies {
-  /** Deletes the oldest copy of a volume that has moved away, and waits for its space. Returns its name; false if there is none. */
-  purgeOldest(): Promise<string | false>
+  /** Returns the old copies of volumes that have moved away, the oldest first. */
+  listRetired(): readonly { readonly name: string; readonly dataId: string; readonly retiredAtMs: number }[]
+  /** Resolves when the space is free. */
+  deleteRetired(dataId: string): Promise<void>
 }
 
 interface DiskComponents {
@@ -164,19 +166,15 @@ class FolderDisk implements ClusterDisk {
     })
   }
 
-  async purge(beforeMs: number): Promise<void> {
-    for (const [dataId, { retiredAtMs = 0 }] of this.#folders.shelf('@retired'))
-      if (retiredAtMs < beforeMs) await this.#delete('@retired', dataId)
+  listRetired() {
+    return [...this.#folders.shelf('@retired')]
+      .map(([dataId, { name, retiredAtMs = 0 }]) => ({ name, dataId, retiredAtMs }))
+      .sort((a, b) => a.retiredAtMs - b.retiredAtMs)
   }
 
-  async purgeOldest(): Promise<string | false> {
-    const [oldest] = [...this.#folders.shelf('@retired').values()].sort(
-      (a, b) => (a.retiredAtMs ?? 0) - (b.retiredAtMs ?? 0),
-    )
-    if (oldest === undefined) return false
-    await this.#delete('@retired', dataIdOf(oldest))
+  async deleteRetired(dataId: string): Promise<void> {
+    await this.#delete('@retired', dataId)
     await this.#folders.settle()
-    return oldest.name
   }
 
   staged(): readonly StagedVolume[] {

@@ -5,7 +5,7 @@
  * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
  * `mount`). This is harmless when the volume is still mounted.
  */
-import type { FolderSurvey } from './changed-files.ts'
+import type { FolderSurvey, PassMark } from './changed-files.ts'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../shared/api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
 import type { FileOwners } from '../confined/index.ts'
@@ -213,13 +213,11 @@ export interface ClusterDisk {
   lock(name: string, lock: VolumeLock | undefined): Promise<void>
   /**
    * Takes a volume away, also from stopped containers that refer to it. It becomes a volume with the name `keepAs`. With
-   * '', it is hidden until `purge` deletes it.
+   * '', it is hidden until `deleteRetired` deletes it.
    *
    * @throws conflict `volume-in-use` if a container has it mounted
    */
   retire(name: string, keepAs: string): Promise<void>
-  /** Deletes the hidden volumes that were retired before this time. */
-  purge(beforeMs: number): Promise<void>
 
   staged(): readonly StagedVolume[]
   /** Creates an empty volume that no container can use. */
@@ -251,8 +249,19 @@ export interface PointFacts {
   readonly isBestEffort?: boolean | undefined
   /** A user has asked for it. */
   readonly isManual?: boolean
-  /** Only for a periodic point. The volume has another mark after each change. */
+  /** Only for a periodic point of snapshots. The volume has another mark after each change. */
   readonly changeMark?: string
+  /** Set for a point that `PointCopy` has written. Its directory alone does not have all content. */
+  readonly increment?: {
+    /** The data id of the volume. */
+    readonly sourceId: string
+    /** The point has all changes from before this. */
+    readonly mark: PassMark
+    /** The space that it does not share with earlier points. */
+    readonly addedBytes: number
+    /** When all its blocks were last written or read. */
+    readonly verifiedAtMs: number
+  }
 }
 
 export type FindSource = (source: string) => Promise<BindSource>

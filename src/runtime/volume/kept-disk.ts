@@ -8,6 +8,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { correctDates, readDate } from '../../shared/base/dates.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import { runConfined, WRITE_FILES } from '../confined/index.ts'
 import { syncFilesystem } from '../layers/linux/syscalls.ts'
 import { deleteTree } from '../tree/index.ts'
@@ -35,6 +36,8 @@ export class KeptDisk {
   readonly #table: VolumeTable
   readonly #folders: VolumeFolders
   readonly #clock: Clock
+  /** A node lists hundreds of points every few seconds. A changed record is another object. */
+  readonly #points = new WeakMap<PlacedRecord, KeptData>()
 
   constructor(components: { readonly table: VolumeTable; readonly folders: VolumeFolders; readonly clock: Clock }) {
     this.#table = components.table
@@ -49,10 +52,16 @@ export class KeptDisk {
       ({ name, description }) => description && description.name !== name,
     )
     return [
-      ...points.map((record) => this.#toKept(record, record.point ? 'point' : 'draft')),
+      ...points.map((record) => this.#toPoint(record)),
       ...removed.map((record) => this.#toKept(record, this.#isRevived(record) ? 'revived' : 'removed')),
       ...replaced.map((record) => this.#toKept(record, 'replaced')),
     ]
+  }
+
+  #toPoint(record: PlacedRecord): KeptData {
+    const data = this.#points.get(record) ?? this.#toKept(record, record.point ? 'point' : 'draft')
+    this.#points.set(record, data)
+    return data
   }
 
   #isRevived({ name, revivedAs }: PlacedRecord): boolean {
@@ -89,8 +98,9 @@ export class KeptDisk {
       ...(driver.name !== 'local' && { driver: driver.name }),
     }
     const placed = { ...record, folder: this.#folders.folderOn('@points', record) }
-    await this.#folders.make(placed)
+    // It is listed first, so that a half-made directory is deleted too.
     shelf.set(dataIdOf(placed), placed)
+    await this.#folders.make(placed)
     return this.#toKept(placed, 'draft')
   }
 
@@ -99,6 +109,14 @@ export class KeptDisk {
     // A snapshot is on the disk already.
     if (driver === 'local') await syncFilesystem(path)
     await this.#update('@points', dataId, { description, point })
+  }
+
+  /** Counts more space against an incremental point, because an earlier one that shared it was deleted. */
+  async addBytes({ dataId }: KeptData, bytes: number): Promise<void> {
+    const point = this.#folders.shelf('@points').get(dataId)?.point
+    if (point?.increment === undefined) return
+    const increment = { ...point.increment, addedBytes: Math.max(0, point.increment.addedBytes + bytes) }
+    await this.#update('@points', dataId, { point: { ...point, increment } })
   }
 
   /** Corrects the dates that points and removed volumes got while the clock was ahead. They would count as the newest. */
@@ -154,7 +172,7 @@ export class KeptDisk {
 
   async #deletePoint(record: PlacedRecord): Promise<void> {
     await this.#table.driver(driverOf(record)).remove(record, { force: false })
-    await this.#folders.delete(record.folder)
+    if (pathExists(record.folder)) await this.#folders.delete(record.folder)
     this.#folders.shelf('@points').delete(dataIdOf(record))
   }
 

@@ -3,12 +3,10 @@
  * Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are kept.
  */
 import { once } from 'node:events'
-import { readdir, statfs } from 'node:fs/promises'
+import { statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
-import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FileRights } from '../confined/index.ts'
-import { changedFiles, markPass, truncateOutdated, type PassMark } from './changed-files.ts'
 
 const OPTIONS = [
   ...['--archive', '--hard-links', '--acls', '--xattrs', '--sparse', '--numeric-ids'],
@@ -17,6 +15,11 @@ const OPTIONS = [
   // Compares times with their nanoseconds.
   '--modify-window=-1',
 ]
+/**
+ * A live pass leaves existing files alone. They may be hard links into a restore point, and rsync would change their
+ * attributes in place. It would also give the time of a new directory to the file that had its name.
+ */
+const LIVE_OPTIONS = ['--ignore-existing', '--omit-dir-times']
 /** Prints a line for each difference, and changes nothing. */
 const COMPARING_OPTIONS = ['--dry-run', '--itemize-changes', '--recursive', '--links', '-D', '--checksum', '--delete']
 /** The magic numbers of btrfs and XFS. */
@@ -53,22 +56,10 @@ export interface PassOptions {
 const withPrivilege = (rights: FileRights, { privileged }: Omit<PassOptions, 'live'>): FileRights =>
   privileged === true ? withSysAdmin(rights) : rights
 
-/**
- * Makes `target` equal to `source`, and returns the mark for the next pass. The last pass must not be `live`.
- *
- * @param options.since the mark of the last pass that succeeded. Without it, all files in `target` are compared.
- */
-export async function copyFolder(
-  source: string,
-  target: string,
-  options: PassOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
-): Promise<PassMark> {
-  // A new mark syncs the whole file system, which frozen containers must not wait for. The old one stays valid.
-  const mark = options.live || options.since === undefined ? await markPass(source, options.clock) : options.since
-  await truncateOutdated(target, changedFiles(source, options.since, options.clock))
-  if (options.since === undefined) await maybeShareBlocks(source, target, options)
+/** Finishes a pass of `FolderCopy`, which has removed the outdated files. */
+export async function completeCopy(source: string, target: string, options: PassOptions): Promise<void> {
   const rsync = runConfined({
-    command: ['rsync', ...OPTIONS, '/source/', '/volume/'],
+    command: ['rsync', ...OPTIONS, ...(options.live ? LIVE_OPTIONS : []), '/source/', '/volume/'],
     mounts: [
       { source, target: '/source' },
       { source: target, target: '/volume', writable: true },
@@ -79,13 +70,12 @@ export async function copyFolder(
   })
   rsync.stdout.resume()
   await rsync.ended
-  return mark
 }
 
 /** Fills an empty folder with reflinks, which take no space. rsync cannot make them, and corrects what this leaves out. */
-async function maybeShareBlocks(source: string, target: string, options: PassOptions): Promise<void> {
+export async function maybeShareBlocks(source: string, target: string, options: PassOptions): Promise<void> {
   const [from, to] = await Promise.all([statfs(source), statfs(target)])
-  if (from.type !== to.type || !REFLINK_FILE_SYSTEMS.includes(to.type) || (await readdir(target)).length > 0) return
+  if (from.type !== to.type || !REFLINK_FILE_SYSTEMS.includes(to.type)) return
   const copy = runConfined({
     command: ['cp', '--archive', '--reflink=auto', '--no-target-directory', '/source', '/volume'],
     mounts: [
@@ -100,10 +90,22 @@ async function maybeShareBlocks(source: string, target: string, options: PassOpt
   await copy.ended
 }
 
-/** Compares the names, types and contents in two folders. Times, owners and modes do not count. This reads all files. */
-export async function hasSameFiles(left: string, right: string, signal: AbortSignal): Promise<boolean> {
+/** rsync reads a backslash as an escape only in a pattern with a wildcard. */
+const toPattern = (path: string): string => (/[*?[]/.test(path) ? path.replace(/[*?[\\]/g, '\\$&') : path)
+
+/**
+ * Compares the names, types and contents in two folders. Times, owners and modes do not count. This reads all files.
+ *
+ * @param ignored relative paths, as byte strings
+ */
+export async function hasSameFiles(
+  left: string,
+  right: string,
+  signal: AbortSignal,
+  ignored: readonly string[] = [],
+): Promise<boolean> {
   const rsync = runConfined({
-    command: ['rsync', ...COMPARING_OPTIONS, '/left/', '/right/'],
+    command: ['rsync', ...COMPARING_OPTIONS, '--from0', '--exclude-from=-', '/left/', '/right/'],
     mounts: [
       { source: left, target: '/left' },
       { source: right, target: '/right' },
@@ -111,6 +113,7 @@ export async function hasSameFiles(left: string, right: string, signal: AbortSig
     rights: READ_FILES,
     signal,
   })
+  rsync.stdin.end(ignored.map((path) => `/${toPattern(path)}\0`).join(''), 'latin1')
   let isSame = true
   for await (const _differences of rsync.stdout) isSame = false
   await rsync.ended

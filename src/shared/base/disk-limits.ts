@@ -21,6 +21,8 @@ export interface SpaceLimit {
 }
 
 export const DISK_LIMITS = {
+  /** No periodic copy is made. So those never start the cleanup of images and caches. */
+  periodic: { share: 0.16, bytes: 13e9, inodes: 1.3e6 },
   /** No restore point is made, spare ones are evicted, and a preview that causes this is stopped. */
   short: { share: 0.11, bytes: 11e9, inodes: 1.1e6 },
   /** `essaim status` warns. */
@@ -38,6 +40,16 @@ export const DISK_LIMITS = {
   /** `essaim status` calls it critical. */
   full: { share: 0.02, bytes: 100e6, inodes: 10_000 },
 } as const satisfies Record<string, SpaceLimit>
+
+/** For the file that holds a node's replicated volumes. */
+export const POOL_LIMITS = {
+  /** It grows when less than this, or less than a quarter of the used space, is free. */
+  headroomBytes: 2 ** 30,
+  /** It leaves this much of the disk to the rest of the node. */
+  diskReserveBytes: 2 ** 30,
+  /** Below this, replicas are not received, so that the volumes of this node can still be written. */
+  tightBytes: 2 ** 28,
+} as const
 
 export interface Amount {
   readonly bytes: number

@@ -86,6 +86,9 @@ export const EARLIER_DATA_LEVEL = 9
 /** Needed for best-effort restore points. An earlier build would let them expire the points of migrations. */
 export const CODE_POINTS_LEVEL = 9
 
+/** Needed for restore points that share blocks, and for periodic copies. An earlier build would restore large files as zeros. */
+export const INCREMENTAL_POINTS_LEVEL = 9
+
 /** Needed for manual restore points, which an earlier build would thin out as periodic ones. */
 export const MANUAL_POINTS_LEVEL = 9
 

@@ -8,3 +8,6 @@ export const SNAPSHOT_NAME = /^(\d{1,15})-(\d{1,15})-([a-z0-9]{8,32})$/
 
 /** For a deployer's task. The transaction that assigns it claims its volumes and gives up the earlier ones, within 200 changes. */
 export const MAX_MOUNTED_VOLUMES = 80
+
+/** A larger volume gets restore points only on demand, or as snapshots. Its first copy would take more than half a minute. */
+export const MAX_COPIED_POINT_BYTES = 5e9

@@ -14,11 +14,20 @@ export interface SpareData {
   measure?(): Promise<number> | number
 }
 
+export interface Expiry {
+  /** "the removed volume shop_db" */
+  readonly what: string
+  /** Periodic points are thinned every minute, so the log shows that only when debugging. */
+  readonly reason: 'age' | 'thinning' | 'budget'
+}
+
 export interface Evictions {
   /** Within a kind, what is registered first is evicted first. @param place default: `root` */
   register(kind: SpareKind, data: SpareData, place?: Place): void
   /** Evicts until the plan is met, as far as that is possible. A deletion that fails is logged and skipped. */
   apply(plan: EvictionPlan): Promise<void>
+  /** Deletes what retention.ts no longer keeps, and logs why. @throws as `remove` */
+  expire(expiry: Expiry, remove: () => Promise<void>): Promise<void>
   measure(place: Place): Space
   /** Estimates the bytes that caches and old releases could free. It reads all directories of the build caches. */
   measureSpare(place?: Place): Promise<number>

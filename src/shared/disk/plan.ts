@@ -5,6 +5,16 @@
 import { computeRoom, computeThreshold, DISK_LIMITS, findLack } from '../base/disk-limits.ts'
 import type { Amount, Space, SpaceLimit } from '../base/disk-limits.ts'
 
+/** `rankForDeletion` says which points have which rank. The loss of one of the last two ranks raises an alert. */
+export const POINT_RANKS = [
+  'old-periodic-points',
+  'best-effort-points',
+  'restore-points',
+  'last-best-effort-points',
+  'protected-points',
+] as const
+export type PointRank = (typeof POINT_RANKS)[number]
+
 /** The first kind is evicted first. A preview is only stopped. */
 export const SPARE_KINDS = [
   'ended-tasks',
@@ -16,8 +26,7 @@ export const SPARE_KINDS = [
   'old-releases',
   'previews',
   'old-logs',
-  'restore-points',
-  'protected-points',
+  ...POINT_RANKS,
 ] as const
 export type SpareKind = (typeof SPARE_KINDS)[number]
 
@@ -50,8 +59,6 @@ const URGENT_PERCENT = 95
 const MIN_AGE_WHEN_URGENT_MS = 60_000
 /** Less than this share of `DISK_LIMITS.critical` neither causes a shortage nor ends one. */
 const NEGLIGIBLE_SHARE = 0.1
-/** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
-const POOL_BUDGET = { bytes: 2e9, factor: 4 }
 
 const toBytes = ({ totalBytes }: Space, percent: number): number => (totalBytes * percent) / 100
 const upTo = (last: SpareKind): readonly SpareKind[] => SPARE_KINDS.slice(0, SPARE_KINDS.indexOf(last) + 1)
@@ -84,29 +91,51 @@ export function planCleanup(before: Space, atPercent: number): EvictionPlan {
   }
 }
 
-export function planForBuild(bytes: number): EvictionPlan {
-  const reason = 'a build or an upload needs space'
-  return { reason, place: 'root', kinds: deletableUpTo('restore-points'), ...untilFits(bytes, DISK_LIMITS.builds) }
+/** A preview evicts nothing that cannot be made again, except the images of old releases. */
+export function planForBuild(bytes: number, isPreview = false): EvictionPlan {
+  return {
+    reason: 'a build or an upload needs space',
+    place: 'root',
+    kinds: deletableUpTo(isPreview ? 'old-releases' : 'restore-points'),
+    ...untilFits(bytes, isPreview ? DISK_LIMITS.short : DISK_LIMITS.builds),
+  }
 }
 
+/** The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are gone. */
+export const chooseBuildLimit = (space: Space, isPreview: boolean): SpaceLimit =>
+  isPreview && findLack(space, DISK_LIMITS.short) === undefined ? DISK_LIMITS.short : DISK_LIMITS.builds
+
 /** Gives work that has failed on a full disk more room than it had `before`. */
-export function planForRetry(before: Space): EvictionPlan {
+export function planForRetry(before: Space, isPreview: boolean): EvictionPlan {
   const wanted = before.freeBytes + Math.min(toBytes(before, MARGIN_PERCENT), MAX_RETRY_BYTES)
-  return { ...planForBuild(0), reason: 'an image did not fit', computeLack: ({ freeBytes }) => wanted - freeBytes }
+  return {
+    ...planForBuild(0, isPreview),
+    reason: 'an image did not fit',
+    computeLack: ({ freeBytes }) => wanted - freeBytes,
+  }
 }
 
 export interface CopyNeed {
-  readonly purpose: 'restore point' | 'restore'
+  readonly purpose: keyof typeof COPY_TERMS
   readonly place: Place
   readonly bytes: number
 }
 
-/** A user waits for a restore, so it may fill the disk further than a precaution may. */
-const COPY_LIMITS = { 'restore point': DISK_LIMITS.short, restore: DISK_LIMITS.copies }
+/** How far a copy may fill the disk, and the last rank of points that it may evict. */
+export const COPY_TERMS = {
+  'periodic point': { limit: DISK_LIMITS.periodic, last: 'old-periodic-points' },
+  'best-effort point': { limit: DISK_LIMITS.short, last: 'best-effort-points' },
+  'manual point': { limit: DISK_LIMITS.short, last: 'restore-points' },
+  // A release stops without it, so points that nobody has asked for must not be in its way.
+  'restore point': { limit: DISK_LIMITS.short, last: 'last-best-effort-points' },
+  // A user waits for a restore, so it may fill the disk further than a precaution may.
+  'restore or backup': { limit: DISK_LIMITS.copies, last: 'restore-points' },
+  move: { limit: DISK_LIMITS.moves, last: 'restore-points' },
+} as const satisfies Record<string, { limit: SpaceLimit; last: PointRank }>
 
 /** Returns how many bytes must be freed for a copy; 0 or less if it fits. */
 export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): number =>
-  bytes - computeRoom(space, COPY_LIMITS[purpose])
+  bytes - computeRoom(space, COPY_TERMS[purpose].limit)
 
 /**
  * Makes room for a copy. If it would not fit anyway, nothing irreplaceable is evicted.
@@ -115,14 +144,26 @@ export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): num
  */
 export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, last: SpareKind): EvictionPlan {
   const { purpose, place, bytes } = need
-  const whenTooLarge = purpose === 'restore' ? upTo('moved-volumes') : []
-  const kinds = computeCopyLack(need, space) <= spareBytes ? deletableUpTo(last) : whenTooLarge
-  return { reason: `a ${purpose} needs space`, place, kinds, ...untilFits(bytes, COPY_LIMITS[purpose]) }
+  const whenTooLarge = purpose === 'restore or backup' || purpose === 'move' ? upTo('moved-volumes') : []
+  // Periodic points come all day. They would leave no cache and no old release.
+  const allowed = deletableUpTo(last).filter((kind) => purpose !== 'periodic point' || kind === 'old-periodic-points')
+  const kinds = computeCopyLack(need, space) <= spareBytes ? allowed : whenTooLarge
+  return { reason: `a ${purpose} needs space`, place, kinds, ...untilFits(bytes, COPY_TERMS[purpose].limit) }
 }
 
 /** Ends a shortage that no work of the node has asked for. @param last the last kind that may be evicted */
 export function planForShortage(place: Place, last: Exclude<SpareKind, 'protected-points'>): EvictionPlan {
   return { reason: 'space is short', place, kinds: upTo(last), ...untilFits(0, DISK_LIMITS.short) }
+}
+
+/** The old copies of moved volumes must not be what makes `essaim status` warn. */
+export function planForMovedCopies(): EvictionPlan {
+  return {
+    reason: 'the disk is filling up',
+    place: 'disk',
+    kinds: ['moved-volumes'],
+    ...untilFits(0, DISK_LIMITS.fillingUp),
+  }
 }
 
 /** The state of a place at one time. Two of them show who has used its space. */
@@ -169,6 +210,3 @@ export function causesShortage(written: Amount, space: Space): boolean {
   const free = unit === 'bytes' ? space.freeBytes : (space.freeInodes ?? 0)
   return written[unit] >= Math.min(free, computeThreshold(space, DISK_LIMITS.critical)[unit])
 }
-
-export const exceedsPoolBudget = (pool: { readonly usedBytes: number; readonly volumeBytes: number }): boolean =>
-  pool.usedBytes > POOL_BUDGET.bytes + POOL_BUDGET.factor * pool.volumeBytes

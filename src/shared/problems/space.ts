@@ -31,7 +31,7 @@ function findLostPoints(node: Node, lost: readonly string[]): readonly ProblemFi
   return [
     createFinding('point-deleted', `point-deleted/${node.id}`, {
       subject,
-      message: `Node ${subject.name} has deleted data that it kept for undoing mistakes, because live data needed the space`,
+      message: `Node ${subject.name} has deleted data that it kept for undoing mistakes, because live data or a migration's restore point needed the space`,
       detail: `it has deleted ${lost.join(', ')}`,
       advice: 'Only a backup can bring it back. Make the disk larger. This notice ends after a day',
     }),

@@ -6,7 +6,7 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import pLimit from 'p-limit'
 import type { Volume } from '../../../proto/gen/objects.ts'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { computeRoom, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
 import { diskSpace } from '../../shared/base/disk-reserve.ts'
 import {
@@ -39,8 +39,6 @@ const MAX_LIVE_PASSES = 4
 /** Further volumes wait for their first copy. A last pass never waits, because its tasks are stopped. */
 const COPIES_AT_ONCE = 4
 const SPACE_CHECK_MS = 250
-/** How long old copies may take to be deleted, when a move needs their space. */
-const PURGE_WAIT_MS = 3_000
 /** rsync's exit codes for a connection that has failed. */
 const CONNECTION_LOST = [10, 12, 30, 35, 255]
 /** Longer than any path that the owner lists. */
@@ -53,8 +51,10 @@ type PassRequest = RequestOf<'volume.files'>
 
 export interface MoveComponents {
   readonly peers: Pick<Peers, 'call' | 'stream' | 'onCall' | 'onStream'>
-  readonly disk: Pick<ClusterDisk, 'find' | 'purge'>
+  readonly disk: Pick<ClusterDisk, 'find'>
   readonly clock: Clock
+  /** Evicts spare data, so that so many bytes fit into a directory, if that is possible. */
+  readonly makeRoom: (folder: string, bytes: number) => Promise<void>
   /** Returns a volume of this node's assignments, if a manager has sent them. */
   assigned(volumeId: string): Volume | undefined
 }
@@ -150,16 +150,14 @@ export class MoveOperator implements VolumeOperator {
   }
 
   async #requireSpace(job: VolumeJob): Promise<void> {
-    const { peers, disk, clock } = this.#components
+    const { peers, makeRoom } = this.#components
     const { volume, staged, signal } = job
     const size = await peers.call(volume.nodeId, 'volume.measure', toRequest(job, false), {
       signal,
       timeoutMs: Infinity,
     })
     const needed = size - (await usedSpace(staged.path))
-    if (needed <= (await usableSpace(staged.path))) return
-    await disk.purge(Infinity)
-    await sleep(clock, PURGE_WAIT_MS, signal)
+    await makeRoom(staged.path, needed)
     const usable = Math.max(0, await usableSpace(staged.path))
     if (needed <= usable) return
     const message = `volume ${volume.name} needs ${formatSize(needed)}, and the disk has room for ${formatSize(usable)}`

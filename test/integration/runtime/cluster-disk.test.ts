@@ -60,13 +60,12 @@ test('a volume cannot be locked while it is mounted, nor mounted or removed whil
   await volumes.mount('db', 'container')
 })
 
-test('a retired volume cannot be mounted, and is deleted only when its time has come', async () => {
+test('a retired volume cannot be mounted, and stays until it is deleted', async () => {
   await volumes.cluster.retire('db', '')
   await restart()
   await assert.rejects(volumes.mount('db', 'container'), code('no-such-volume'))
-  await volumes.cluster.purge(Date.now() - 60_000)
   assert.equal(pageOf(join('@retired', readdirSync(path('@retired')).join())), 'old')
-  await volumes.cluster.purge(Date.now() + 60_000)
+  await volumes.cluster.deleteRetired(volumes.cluster.listRetired()[0]!.dataId)
   assert.deepEqual(readdirSync(path('@retired')), [])
 })
 

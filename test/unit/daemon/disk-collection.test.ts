@@ -53,7 +53,9 @@ for (const [sentence, percent, options, deleted] of RUNS)
   })
 
 test('work succeeds if it fits without the spare data, and no kind yields while an earlier one is left', async () => {
-  const deletable = SPARE_KINDS.filter((kind) => kind !== 'previews' && kind !== 'protected-points')
+  const deletable = SPARE_KINDS.filter(
+    (kind) => kind !== 'previews' && kind !== 'last-best-effort-points' && kind !== 'protected-points',
+  )
   const piece = fc.tuple(fc.constantFrom(...deletable), fc.integer({ min: 1, max: 5 }))
   const property = fc.asyncProperty(
     fc.array(piece, { maxLength: 10 }),
@@ -106,10 +108,10 @@ test('only the growth of live data evicts a protected point, and only after ever
   await assert.rejects(collection.withRoom(() => Promise.reject(NO_SPACE)))
   assert.deepEqual(
     state.pieces.map(([kind]) => kind),
-    ['previews', 'protected-points'],
+    ['previews', 'last-best-effort-points', 'protected-points'],
   )
   await collection.apply(planForLiveData('disk', before, { freeBytes: 0, liveBytes: 9e8 }))
-  assert.deepEqual(state.deleted.slice(-2), ['previews', 'protected-points'])
+  assert.deepEqual(state.deleted.slice(-3), ['previews', 'last-best-effort-points', 'protected-points'])
 })
 
 test('data matters for a shortage by its bytes or by its files, whichever the disk lacks', () => {
@@ -130,6 +132,19 @@ test('data matters for a shortage by its bytes or by its files, whichever the di
     )
   }
   assert.ok(!pieces.some((piece) => causesShortage(piece, roomy)))
+})
+
+test('the build of a preview evicts neither logs nor restore points', async () => {
+  const { state, collection } = createDisk(
+    100,
+    SPARE_KINDS.map((kind): Piece => [kind, 0.25]),
+  )
+  await collection.makeRoom(1e12, true)
+  await assert.rejects(collection.withRoom(() => Promise.reject(NO_SPACE), true))
+  assert.deepEqual(
+    state.pieces.map(([kind]) => kind),
+    SPARE_KINDS.slice(SPARE_KINDS.indexOf('previews')),
+  )
 })
 
 test('a kind that cannot be deleted does not hold the next one back', async () => {

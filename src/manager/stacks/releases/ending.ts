@@ -19,7 +19,7 @@ import { isMissing } from './interference.ts'
 import { CRASHES_AT_FIRST_START, failureActionOf } from './judge.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from './observe.ts'
 import { FILE_KINDS, listNeededFiles } from './plan-files.ts'
-import { advisePeriodicPoints, isHeldByPoint } from './point-steps.ts'
+import { isHeldByPoint } from './point-steps.ts'
 import {
   hasEnded,
   isChange,
@@ -329,7 +329,6 @@ export function finish(run: Run): void {
   // This takes a transaction of its own.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
-  else advisePeriodicPoints(run)
   const failedState = release.cancelled ? ReleaseState.CANCELLED : ReleaseState.FAILED
   run.change({ state: hasFailed ? failedState : ReleaseState.COMPLETE, endedAtMs: run.context.dateMs })
   // What the release itself needed in order to go back is free now.

@@ -13,6 +13,7 @@ import { nsToMs } from '../../task-rules/task-life.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import { containIfNew } from '../../stack-settings.ts'
 import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../../store/index.ts'
+import { hasIncrementalPoints } from '../../volumes/origin.ts'
 import type { ClusterUsage } from '../../usage.ts'
 import { requireConsent } from './consent.ts'
 import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
@@ -274,6 +275,7 @@ function start(
     steps,
     points,
     restored,
+    periodicPoints: hasIncrementalPoints(view) || undefined,
     notes: notes.slice(-MAX_NOTES / 2),
   }
   if (origin === ReleaseOrigin.DEPLOY) containIfNew(view, stack)

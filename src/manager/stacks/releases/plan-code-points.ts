@@ -5,18 +5,19 @@ import type { ReleaseService, ServiceSpec, Volume } from '../../../../proto/gen/
 import { imagesIn } from '../../../shared/access/index.ts'
 import { CODE_POINTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
+import { MAX_COPIED_POINT_BYTES } from '../../../shared/base/volume-limits.ts'
 import { groupVolumes } from '../../backup/coverage.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findPointObstacle, POINTS_LABEL } from '../../volumes/index.ts'
-import { mayBeUnsaved } from '../../volumes/writers.ts'
+import { listCompanions, mayBeUnsaved } from '../../volumes/writers.ts'
 import type { Draft } from './draft.ts'
 import { formatObstacle, MAX_POINTS, type Changes } from './plan-points.ts'
 import { isWrite, listReleases } from './records.ts'
 import { findForeignUser, hasPeers, isDatabase, listWrittenVolumes, writesTo } from './stack-data.ts'
 
 /** Almost every release makes these points, and nobody has asked for them. */
-export const BEST_EFFORT_LIMITS = { maxBytes: 1e9, maxPauseMs: 2_000 }
+export const BEST_EFFORT_LIMITS = { maxBytes: MAX_COPIED_POINT_BYTES, maxPauseMs: 2_000 }
 /** After so many pauses in a row that were too long, a volume is left alone until the first of them is this old. */
 const BUSY = { attempts: 2, forMs: 24 * 3_600_000 }
 const TOO_BUSY = 'it changes too fast for a short pause; with the driver "replicated", a restore point needs no copy'
@@ -43,10 +44,18 @@ export function planCodePoints(
     draft.warnings.push(`volume ${name} gets no restore point, because a release makes at most ${MAX_POINTS}`)
   // The volumes of one id are captured together. A busy database must not cost other services their points.
   return groupVolumes(volumes.slice(0, room)).flatMap((group) => {
-    const id = `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
+    const id = findJointId(view, group, declared) ?? `release-${number}-${newClusterObjectId(random).slice(0, 8)}`
     const required = hasLabel(group.flatMap(listWriters), 'required')
     return group.map((volume) => planPoint(draft, volume, { id, required }))
   })
+}
+
+/** The volumes of a task need a common moment. So they join the point that one of them gets before the migration. */
+function findJointId(view: ReadView, group: readonly Volume[], declared: readonly ReleasePoint[]): string | undefined {
+  const companions = new Set(group.flatMap((volume) => listCompanions(view, volume)).map(({ id }) => id))
+  return declared.find(
+    ({ volumeId, database, failure }) => companions.has(volumeId) && database === '' && failure === '',
+  )?.id
 }
 
 /** A new database image has a point of its own, and changes no other volume. */

@@ -14,14 +14,12 @@ import {
   type ReleaseStep,
   type Volume,
 } from '../../../../proto/gen/objects.ts'
-import { REPLICATED } from '../../../shared/replication/index.ts'
 import { endPointOrder, followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../volumes/index.ts'
 import { imageOf } from './databases.ts'
 import { BEST_EFFORT_LIMITS } from './plan-code-points.ts'
 import { formatObstacle } from './plan-points.ts'
 import { hasEnded } from './records.ts'
 import type { Run } from './run.ts'
-import { hasPeers, isDatabase, listWrittenVolumes } from './stack-data.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from './step-result.ts'
 
 /** A demanded point may cost as much as a backup. */
@@ -71,15 +69,20 @@ function awaitCodePoints(run: Run): StepResult | undefined {
     const { bestEffort, required, goal, volumeId, id } = planned
     if (bestEffort?.dueAtMs === 0) change(run, planned, { bestEffort: { ...bestEffort, dueAtMs: run.nowMs } })
     if (!bestEffort?.dueAtMs || !isOpen(planned)) continue
-    if (goal !== PointGoal.TAKE && isCopied(run, planned)) continue
+    if (goal === PointGoal.TAKE ? isJoint(run, planned) : isCopied(run, planned)) continue
     const limitMs = PATIENCE_MS[required ? 'required' : 'usual'] * (goal === PointGoal.TAKE ? 2 : 1)
     if (run.nowMs - bestEffort.dueAtMs <= limitMs) continue
     endPointOrder(run.view, [volumeId], id)
     recordFailure(run, planned, `its node did not make it within ${limitMs / 1_000} s`)
   }
   const open = run.release.points.filter((each) => each.bestEffort && isOpen(each))
-  return open.length > 0 ? takeTogether(run, open) : undefined
+  const early = open.filter((each) => !isJoint(run, each))
+  return early.length > 0 ? takeTogether(run, early) : undefined
 }
+
+/** Returns true for a best-effort point that is taken together with a declared one. */
+const isJoint = ({ release }: Run, { id }: ReleasePoint): boolean =>
+  release.points.some((each) => each.id === id && each.bestEffort === undefined && each.failure === '')
 
 export function advancePoints(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE
@@ -162,21 +165,6 @@ function order(run: Run, points: readonly ReleasePoint[], goal: PointGoal): Step
 
 function change(run: Run, { volumeId }: ReleasePoint, fields: Partial<ReleasePoint>): void {
   run.change({ points: run.release.points.map((each) => (each.volumeId === volumeId ? { ...each, ...fields } : each)) })
-}
-
-/** Says at a database's first deployment how to get a point for every minute. After a mistake, it would be too late. */
-export function advisePeriodicPoints(run: Run): void {
-  const { view, content } = run
-  const volumes = content.services
-    .filter(({ name }) => run.changeOf(name) !== undefined && run.creates(name))
-    .filter((entry) => isDatabase(view, entry) && !hasPeers(view, entry))
-    .flatMap((entry) => listWrittenVolumes(view, entry))
-  const plain = volumes.find(({ origin, driver }) => origin?.periodic === true && driver?.name !== REPLICATED)
-  if (plain === undefined) return
-  const command = `essaim volume update --driver ${REPLICATED} --opt copies=1 ${plain.name}`
-  run.note(
-    `tip: with a restore point for every minute, you can undo a DELETE, but writes are about half as fast; to get that, run "${command}"`,
-  )
 }
 
 /** Returns the data that the volume's operation is about to replace, as a point to which a rollback can return. */

@@ -7,6 +7,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { captureVolumes } from '../../../../src/data/backup/capture.ts'
 import { Workspace } from '../../../../src/data/backup/workspace.ts'
+import { deadlineExceeded } from '../../../../src/shared/base/errors.ts'
+import { untilAborted } from '../../../../src/shared/base/lifecycle.ts'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
 import type { VolumeEvent } from '../../../../src/runtime/volume/index.ts'
 
@@ -42,9 +44,11 @@ function capture({ content = 'old', dataId = 'current', generation = 1, maxPause
     referrers: ['task'],
   }
   const listeners = new Set<(event: VolumeEvent) => void>()
-  const whileFrozen = <T>(_ids: readonly string[], _limitMs: number, work: () => Promise<T>): Promise<T> => {
+  const whileFrozen = <T>(_ids: readonly string[], limitMs: number, work: () => Promise<T>): Promise<T> => {
     meanwhile?.(join(path, 'file'), (event) => listeners.forEach((listener) => listener(event)))
-    return work()
+    const late = new AbortController()
+    setTimeout(() => late.abort(deadlineExceeded('freeze-too-long', 'the containers have resumed')), limitMs).unref()
+    return untilAborted(work(), late.signal)
   }
   const onEvent = (listener: (event: VolumeEvent) => void) => {
     listeners.add(listener)

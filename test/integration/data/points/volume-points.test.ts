@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statfsSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { afterEach, beforeEach, test } from 'node:test'
 import {
   PointFailure,
@@ -19,14 +20,21 @@ import { diskSpaceSync } from '../../../../src/shared/base/disk-reserve.ts'
 import { RestorePoints } from '../../../../src/data/points/index.ts'
 import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
 import { Pool } from '../../../../src/data/replication/pool.ts'
-import { copyFolder, hasSameFiles, Volumes } from '../../../../src/runtime/volume/index.ts'
+import { copyFolder, equalsKeptData, hasSameFiles, Volumes } from '../../../../src/runtime/volume/index.ts'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
+import { deadlineExceeded } from '../../../../src/shared/base/errors.ts'
 import { silentLogger as logger } from '../../../../src/shared/base/logger.ts'
 import { eventually } from '../../../kit/cluster.ts'
 
 const MB = 1e6
 const LOCAL = { name: 'local', options: {} }
-const clock = systemClock({ keepAlive: false })
+const MINUTE = 60_000
+const realClock = systemClock({ keepAlive: false })
+const clock = { ...realClock, monotonicMs: () => realClock.monotonicMs() + skippedMs }
+let skippedMs = 0
+/** The limit of each pause. */
+let pauses: number[]
+let isTooBusy: () => boolean
 const { signal } = new AbortController()
 const assigned = new Map<string, Volume>()
 let dataRoot: string
@@ -50,7 +58,12 @@ async function open(): Promise<void> {
     disk: volumes.cluster,
     kept: volumes.kept,
     // No container runs here.
-    engine: { whileFrozen: (_ids, _limitMs, work) => work() },
+    engine: {
+      whileFrozen(_ids, limitMs, work) {
+        pauses.push(limitMs)
+        return isTooBusy() ? Promise.reject(deadlineExceeded('freeze-too-long', 'resumed')) : work()
+      },
+    },
     snapshots: new PointSnapshots(new Pool({ dataRoot, folder: '' })),
     lossFile: join(dataRoot, 'losses'),
     nodeId: () => 'node',
@@ -72,13 +85,17 @@ async function restart(): Promise<void> {
 
 function assign(id: string, change: Partial<Volume>): void {
   assigned.set(id, { ...assigned.get(id)!, ...change })
-  points.follow()
+  // The changes of one transaction arrive together.
+  queueMicrotask(() => points.follow())
 }
 
 const fileOf = (name: string, file = 'page'): string => join(dataRoot, 'volumes', name, '_data', file)
 const listIds = (): readonly string[] => points.store.list().map(({ id }) => id.replace(/^removed-.*/, 'removed'))
 const freeBytes = (path = dataRoot): number => statfsSync(path).bavail * statfsSync(path).bsize
 const fill = (file: string, leftBytes: number): void => writeFileSync(file, Buffer.alloc(freeBytes() - leftBytes, 1))
+
+const equalsNewestPoint = () => equalsKeptData(points.store.list().at(-1)!.data, fileOf('db', '.'), clock, signal)
+const rewrite = (byte: number): void => writeFileSync(fileOf('db'), Buffer.alloc(statSync(fileOf('db')).size, byte))
 
 async function create(name: string, content: string | Buffer): Promise<void> {
   await volumes.cluster.create({ name, driver: LOCAL, labels: {} })
@@ -88,7 +105,8 @@ async function create(name: string, content: string | Buffer): Promise<void> {
     name,
     driver: LOCAL,
     nodeId: 'node',
-    origin: {},
+    origin: { incremental: true, periodicCopies: true },
+    needed: true,
     claims: [{ serviceName: name, slots: [1] }],
   }
   assign(
@@ -105,15 +123,22 @@ async function remove(name: string): Promise<void> {
   await volumes.remove(name, { force: false })
 }
 
-/** Orders the point `r<release>` of the volume db, and returns the first answer. */
-function order(release: number, goal: PointGoal) {
-  const limits = { maxBytes: 1e9, maxPauseMs: 60_000 }
-  const dataId = assigned.get('db')!.secretHash
-  assign('db', {
-    origin: { ...assigned.get('db')!.origin!, release: release - 1 },
-    pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...limits }),
+/** Orders the point `r<release>` of a volume, and returns the first answer. */
+function order(release: number, goal: PointGoal, { name = 'db', isBestEffort = false } = {}) {
+  const terms = { maxBytes: 1e9, maxPauseMs: 60_000, isBestEffort }
+  const dataId = assigned.get(name)!.secretHash
+  assign(name, {
+    origin: { ...assigned.get(name)!.origin!, release: release - 1 },
+    pointOrder: PointOrder.create({ id: `r${release}`, release, goal, dataId, image: 'db:2', ...terms }),
   })
-  return eventually('the answer', async () => assigned.get('db')!.pointOrder!.result)
+  return eventually('the answer', async () => assigned.get(name)!.pointOrder!.result)
+}
+
+async function passMinutes(minutes: number): Promise<void> {
+  for (let minute = 0; minute < minutes; minute += 1) {
+    skippedMs += MINUTE
+    await points.periodic.takeCopies(signal)
+  }
 }
 
 /** Fills a staged volume from the newest point. Returns its data id. */
@@ -134,6 +159,8 @@ beforeEach(async () => {
   dataRoot = mkdtempSync('/tmp/essaim-points-')
   execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${100 * MB}`, 'points', dataRoot])
   assigned.clear()
+  pauses = []
+  isTooBusy = () => false
   await open()
 })
 afterEach(async () => {
@@ -191,7 +218,7 @@ test('the point at the start of a new image shows whether a file has changed, wh
   assert.equal((await order(1, PointGoal.COMPARE)).state, PointState.CHANGED)
   write('stopped')
   rmSync(fileOf('db'))
-  assert.equal(await hasSameFiles(fileOf('db', '.'), points.store.list()[0]!.data.path, signal), false)
+  assert.equal(await equalsNewestPoint(), false)
 })
 
 test('a volume that fills the disk gets no point, but can be removed and restored, also after a failed attempt', async () => {
@@ -222,12 +249,14 @@ test('the point of one large file that changes needs its space only once, and fa
   await order(2, PointGoal.PREPARE)
   writeFileSync(fileOf('db'), 'changed', { flag: 'r+' })
   assert.equal((await order(2, PointGoal.TAKE)).state, PointState.TAKEN)
-  assert.ok(await hasSameFiles(fileOf('db', '.'), points.store.list()[0]!.data.path, signal))
+  assert.ok(await equalsNewestPoint())
 })
 
 test('caches yield first, then older points; the last ones only to live data, and replaced data never', async () => {
   for (const name of ['db', 'gone', 'old']) await create(name, Buffer.alloc(6 * MB, 1))
-  for (const release of [1, 2]) await order(release, PointGoal.TAKE)
+  await order(1, PointGoal.TAKE)
+  rewrite(2)
+  await order(2, PointGoal.TAKE)
   assign('db', { pointOrder: undefined })
   await remove('gone')
   await volumes.cluster.retire('old', 'old.replaced')
@@ -262,7 +291,9 @@ test('caches yield first, then older points; the last ones only to live data, an
 
 test('a restore evicts an older point if it then fits, and otherwise its lack of space is known beforehand', async () => {
   await create('db', Buffer.alloc(20 * MB, 1))
-  for (const release of [1, 2]) await order(release, PointGoal.TAKE)
+  await order(1, PointGoal.TAKE)
+  rewrite(2)
+  await order(2, PointGoal.TAKE)
   const measureLack = async () => Math.round((await points.space.measureLack(points.store.list().at(-1)!)) / MB)
   fill(join(dataRoot, 'other'), 2 * MB)
   assert.equal(await measureLack(), 3)
@@ -290,6 +321,96 @@ for (const [sentence, pointBytes, disposable] of [
     await enforce()
     assert.deepEqual(listIds(), ['r1'])
   })
+
+test('points cost one copy and the changed blocks, also after the first one is deleted', async () => {
+  await create('db', Buffer.alloc(40 * MB, 1))
+  for (const release of [1, 2, 3]) {
+    writeFileSync(fileOf('db'), `row ${release}`, { flag: 'r+' })
+    assert.equal((await order(release, PointGoal.TAKE)).state, PointState.TAKEN)
+  }
+  assert.deepEqual(listIds(), ['r1', 'r2', 'r3'])
+  await points.store.delete(points.store.list()[0]!)
+  assert.equal(Math.round(points.space.listUsage()[0]!.Size / MB), 40)
+  assert.ok(await equalsNewestPoint())
+})
+
+test('a point from before feature level 9 is a plain directory, and can be restored afterwards', async () => {
+  await create('db', Buffer.alloc(2 * MB, 1))
+  assign('db', { origin: { ...assigned.get('db')!.origin!, incremental: undefined } })
+  await order(1, PointGoal.TAKE)
+  assert.ok(await hasSameFiles(fileOf('db', '.'), points.store.list()[0]!.data.path, signal))
+  await stageRestore()
+  assert.ok(await hasSameFiles(fileOf('db', '.'), volumes.cluster.staged()[0]!.path, signal))
+})
+
+test('on a tight disk, best-effort points replace each other and yield to a declared one, but never evict it', async () => {
+  await create('db', Buffer.alloc(28 * MB, 1))
+  const steps = [
+    [true, ['r1']],
+    [true, ['r1', 'r2']],
+    [true, ['r2', 'r3']],
+    [false, ['r3', 'r4']],
+    [false, ['r4', 'r5']],
+    [true, ['r4', 'r5']],
+  ] as const
+  for (const [index, [isBestEffort, kept]] of steps.entries()) {
+    rewrite(index + 1)
+    await order(index + 1, PointGoal.TAKE, { isBestEffort })
+    assert.deepEqual(listIds(), kept)
+  }
+})
+
+test('a declared point takes the place of the best-effort point from which it would start', async () => {
+  await create('db', Buffer.alloc(40 * MB, 1))
+  await order(1, PointGoal.TAKE, { isBestEffort: true })
+  rewrite(2)
+  await order(2, PointGoal.TAKE)
+  assert.deepEqual(listIds(), ['r2'])
+})
+
+test('a best-effort point shares the pause of a declared one, and is left out if that takes too long', async () => {
+  for (const name of ['db', 'uploads']) await create(name, name)
+  const takeBoth = (release: number) =>
+    Promise.all([
+      order(release, PointGoal.TAKE),
+      order(release, PointGoal.TAKE, { name: 'uploads', isBestEffort: true }),
+    ])
+  const [db, uploads] = await takeBoth(1)
+  assert.equal(db.timeMs, uploads.timeMs)
+  assert.deepEqual(
+    points.store.list().map(({ isBestEffort }) => isBestEffort),
+    [false, true],
+  )
+  isTooBusy = () => pauses.length === 2
+  assert.deepEqual(
+    (await takeBoth(2)).map(({ state }) => state),
+    [PointState.TAKEN, PointState.FAILED],
+  )
+})
+
+test('a volume gets a point every five minutes while it changes, and no pause while it is idle', async () => {
+  await create('db', 'one')
+  // A change just before a point also counts as one after it.
+  await delay(2_100)
+  await passMinutes(30)
+  assert.deepEqual(pauses, [500])
+  rmSync(fileOf('db'))
+  await passMinutes(5)
+  assert.equal(listIds().length, 2)
+  assert.ok(await equalsNewestPoint())
+})
+
+test('a volume that is too busy is paused less and less often, and says so until it gets a point', async () => {
+  await create('db', 'one')
+  isTooBusy = () => true
+  await passMinutes(24 * 60)
+  assert.equal(pauses.length, 8)
+  assert.deepEqual(points.periodic.listCoverage(), [{ volumeId: 'db', ageMs: undefined, obstacle: 'too-busy' }])
+  assert.deepEqual(volumes.kept.list(), [])
+  isTooBusy = () => false
+  for (let minute = 0; minute < 12 * 60 && listIds().length === 0; minute += 1) await passMinutes(1)
+  assert.equal(points.periodic.listCoverage()[0]!.obstacle, undefined)
+})
 
 test('a copy on btrfs shares its blocks with the original', async () => {
   const script =

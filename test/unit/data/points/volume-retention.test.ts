@@ -2,7 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { PointKind } from '../../../../proto/gen/objects.ts'
-import { listExpired, listExpiredAt, rankForDeletion, type Retained } from '../../../../src/data/points/retention.ts'
+import {
+  findOverBudget,
+  listExpired,
+  listExpiredAt,
+  rankForDeletion,
+  type Retained,
+} from '../../../../src/shared/disk/retention.ts'
 
 const MINUTE = 60_000
 const DAY = 1_440 * MINUTE
@@ -73,7 +79,7 @@ test('a removed volume expires after seven days, and replaced data never', () =>
 
 test('points yield by their kind before their age, and replaced data does not', () => {
   const points = [point(REPLACED, 0), point(REMOVED, 1), point(RELEASE, 2, 1), point(RELEASE, 3, 2), point(PERIODIC, 4)]
-  assert.deepEqual(rankForDeletion(points), { spare: [points[4], points[2]], last: [points[3], points[1]] })
+  assert.deepEqual(Object.values(rankForDeletion(points)).flat(), [points[4], points[2], points[3], points[1]])
 })
 
 test('the first point after the last complete release outlasts any retries, and few points are kept', () => {
@@ -90,7 +96,7 @@ test('the first point after the last complete release outlasts any retries, and 
       nowMs += afterMs
       const expired = listExpired(kept, nowMs, () => true)
       kept = kept.filter((each) => !expired.includes(each))
-      assert.ok(rankForDeletion(kept).last.includes(first))
+      assert.ok(rankForDeletion(kept)['protected-points'].includes(first))
       assert.ok(kept.length <= 6)
       if (!completes) continue
       lastComplete = index + 2
@@ -117,5 +123,17 @@ test('the points of new code neither expire the point of a migration, nor take i
     listExpired(points, DAY, () => true),
     [ofCode[0]],
   )
-  assert.deepEqual(rankForDeletion(points).last, [ofCode[3], points[0]])
+  assert.deepEqual(Object.values(rankForDeletion(points)).slice(-2), [[ofCode[3]], [points[0]]])
+})
+
+test('a volume that rewrites itself loses its oldest periodic points, but keeps those of the last quarter hour', () => {
+  const listKept = (addedBytes: number, diskBytes: number): readonly number[] => {
+    const minutes = [0, 5, 10, 15, 20, 25, 30, 35, 40]
+    const points = minutes.map((at) => ({ ...point(PERIODIC, at * MINUTE), sizeBytes: 1e9, addedBytes }))
+    while (findOverBudget(points, { diskBytes, pool: undefined }, 40 * MINUTE) === points[0]) points.shift()
+    return points.map(({ timeMs }) => timeMs / MINUTE)
+  }
+  assert.equal(listKept(1e8, 80e9).length, 9)
+  assert.deepEqual(listKept(1e9, 80e9), [20, 25, 30, 35, 40])
+  assert.deepEqual(listKept(1e9, 10e9), [25, 30, 35, 40])
 })

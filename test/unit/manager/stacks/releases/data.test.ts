@@ -193,6 +193,28 @@ test('new code gets a point of all volumes without a declared migration', async 
   assert.deepEqual(listRestoredReleases(scene, 3), [2, 2])
 })
 
+test('all volumes of a task get one point, although the migration mounts only one of them', async () => {
+  const changes = { web: { replicas: 1, uploads: ['shop_files', 'shop_photos'] } }
+  const scene = await startShop(changes)
+  assert.equal((await scene.deploy(version(2, changes))).State, 'complete')
+  const { points } = scene.view.get('release', 'shop/2')!
+  assert.deepEqual(
+    points.map(({ point }) => point?.id),
+    Array(3).fill(points[0]!.id),
+  )
+  assert.deepEqual(
+    points.filter(({ bestEffort }) => bestEffort).map(({ volumeName }) => volumeName),
+    ['shop_photos'],
+  )
+})
+
+test('a deployed volume gets periodic points unless its label is off', async () => {
+  const scene = await startShop()
+  assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, true)
+  await scene.deploy(version(1, labelled('off')))
+  assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, false)
+})
+
 test('a node that never answers for the point of new code blocks no release', async () => {
   const scene = await startWithoutMigration(() => PointResult.create())
   const { State, Notes } = await scene.deploy(withoutMigration(2))

@@ -1,6 +1,7 @@
-/** Decides how long restore points are kept, and in which order they yield when space is short. Pure. */
+/** Decides how long the earlier data of volumes is kept, and in which order it is evicted. Pure. */
 import { PointKind, type DataOrigin } from '../../../proto/gen/objects.ts'
-import type { DateRange } from '../../shared/base/clock.ts'
+import type { DateRange } from '../base/clock.ts'
+import type { PointRank } from './plan.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -12,8 +13,17 @@ const THINNING = [
   { spanMs: 3 * HOUR_MS, stepMs: 10 * MINUTE_MS },
   { spanMs: 24 * HOUR_MS, stepMs: HOUR_MS },
 ]
-/** The number of releases whose points a volume keeps. A copy takes as much space as the volume. */
+/** The number of releases whose points a volume keeps. A copy may take as much space as the volume. */
 const RELEASES_KEPT = { snapshots: 10, copies: 3 }
+
+/** Protects removed volumes from a wrong clock at the first start, when the node has no earlier date to compare it with. */
+const REMOVAL_GRACE_MS = HOUR_MS
+
+/** Returns for how much monotonic time a point must have been expired, before it is deleted. */
+export const graceMsOf = ({ kind }: Retained): number => (kind === PointKind.REMOVED ? REMOVAL_GRACE_MS : 0)
+
+/** The node that a volume has left keeps its old copy for a day. */
+export const hasMovedCopyExpired = (movedAtMs: number, nowMs: number): boolean => nowMs - movedAtMs > 24 * HOUR_MS
 
 export interface Retained {
   readonly kind: PointKind
@@ -22,12 +32,16 @@ export interface Retained {
   readonly isSnapshot: boolean
   /** Such points are counted separately, so that they never expire the point of a declared migration. */
   readonly isBestEffort: boolean
+  /** A replicated volume also joins the rarer points of its task's other volumes. Those are thinned separately. */
+  readonly isOfEachMinute?: boolean
   readonly volume: { readonly id: string; readonly origin?: Pick<DataOrigin, 'disposable' | 'release'> | undefined }
 }
 
 /** Returns each point with the later ones of its volume and kind. @param points the oldest first */
 function withLater<Point extends Retained>(points: readonly Point[]) {
-  const series = [...Map.groupBy(points, ({ volume, kind }) => `${volume.id}/${kind}`).values()]
+  const series = [
+    ...Map.groupBy(points, ({ volume, kind, isOfEachMinute }) => [volume.id, kind, isOfEachMinute].join()).values(),
+  ]
   return series.flatMap((own) => own.map((point, index) => ({ point, later: own.slice(index + 1) })))
 }
 
@@ -96,21 +110,66 @@ function coversStep(fromMs: number, untilMs: number, nowMs: number): boolean {
 }
 
 /**
- * Returns the points in the order in which they yield. `spare` ones yield to anything, and `last` ones only to live data.
- * Replaced data is in neither list.
+ * Returns the points of each rank, in the order of their eviction. Replaced data has no rank.
  *
  * @param points the oldest first
  */
-export function rankForDeletion<Point extends Retained>(
-  points: readonly Point[],
-): Record<'spare' | 'last', readonly Point[]> {
+export function rankForDeletion<Point extends Retained>(points: readonly Point[]): Record<PointRank, readonly Point[]> {
   const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
-  const releases = ofKind(PointKind.RELEASE).toSorted((a, b) => Number(b.isBestEffort) - Number(a.isBestEffort))
   const laterReleases = countLaterReleases(points)
-  const newest = new Set(releases.filter((point) => laterReleases.get(point) === 0))
+  const ofReleases = (wanted: { isBestEffort: boolean; isLast: boolean }): readonly Point[] =>
+    ofKind(PointKind.RELEASE)
+      .filter(({ isBestEffort }) => isBestEffort === wanted.isBestEffort)
+      .filter((point) => (laterReleases.get(point) === 0) === wanted.isLast)
+  const periodic = ofKind(PointKind.PERIODIC)
+  const newest = new Set(new Map(periodic.map((point) => [point.volume.id, point])).values())
   return {
-    spare: [...ofKind(PointKind.PERIODIC), ...releases.filter((point) => !newest.has(point))],
-    // A removed volume may be the only copy of its data.
-    last: [...ofKind(PointKind.MANUAL), ...releases.filter((point) => newest.has(point)), ...ofKind(PointKind.REMOVED)],
+    'old-periodic-points': periodic.filter((point) => !newest.has(point)),
+    'best-effort-points': [...newest, ...ofReleases({ isBestEffort: true, isLast: false })],
+    'restore-points': ofReleases({ isBestEffort: false, isLast: false }),
+    'last-best-effort-points': ofReleases({ isBestEffort: true, isLast: true }),
+    'protected-points': [
+      ...ofKind(PointKind.MANUAL),
+      ...ofReleases({ isBestEffort: false, isLast: true }),
+      // A removed volume may be the only copy of its data.
+      ...ofKind(PointKind.REMOVED),
+    ],
   }
+}
+
+/** The changes that the periodic copies of one volume may keep. The share is that of the disk. */
+const COPY_BUDGET = { bytes: 500e6, factor: 4, share: 0.1 }
+/** The pool's file never shrinks. So periodic points may fill only this much of it, compared with its volumes. */
+const POOL_BUDGET = { bytes: 2e9, factor: 4 }
+/** Younger points are exempt from both budgets. A user needs this long to notice a mistake, and sizes may be this old. */
+const BUDGET_AGE_MS = 15 * MINUTE_MS
+
+export interface BudgetUse {
+  readonly diskBytes: number
+  /** The used space of the pool's file, and the part of it that volumes explain. Undefined while that is not known. */
+  readonly pool: { readonly usedBytes: number; readonly volumeBytes: number } | undefined
+}
+
+/**
+ * Returns the next periodic point that exceeds a budget. Ask again after its deletion.
+ *
+ * @param points the oldest first
+ */
+export function findOverBudget<Point extends Retained & Record<'sizeBytes' | 'addedBytes', number>>(
+  points: readonly Point[],
+  { diskBytes, pool }: BudgetUse,
+  nowMs: number,
+): Point | undefined {
+  const isPoolOver = pool !== undefined && pool.usedBytes > POOL_BUDGET.bytes + POOL_BUDGET.factor * pool.volumeBytes
+  const periodic = points.filter(({ kind }) => kind === PointKind.PERIODIC)
+  const series = Map.groupBy(periodic, ({ volume, isSnapshot }) => [volume.id, isSnapshot].join())
+  for (const [oldest, ...later] of series.values()) {
+    // A point stands for the time until the next one.
+    if (oldest === undefined || later[0] === undefined || later[0].timeMs > nowMs - BUDGET_AGE_MS) continue
+    const sizeBytes = Math.max(oldest.sizeBytes, ...later.map((point) => point.sizeBytes))
+    const budget = Math.min(COPY_BUDGET.bytes + COPY_BUDGET.factor * sizeBytes, COPY_BUDGET.share * diskBytes)
+    const changedBytes = later.reduce((sum, { addedBytes }) => sum + addedBytes, 0)
+    if (oldest.isSnapshot ? isPoolOver : changedBytes > budget) return oldest
+  }
+  return undefined
 }

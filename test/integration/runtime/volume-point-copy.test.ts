@@ -1,0 +1,125 @@
+/** Incremental copies under generated changes. `SEED=7 STEPS=200` chooses them. find, md5sum and getfattr are the judges. */
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { after, test } from 'node:test'
+import { promisify } from 'node:util'
+import fc from 'fast-check'
+import { copyKeptData, equalsKeptData, FolderCopy, measureFreed, PointCopy } from '../../../src/runtime/volume/index.ts'
+import type { KeptData } from '../../../src/runtime/volume/index.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+
+const root = mkdtempSync(join(tmpdir(), 'point-copy-'))
+after(() => rmSync(root, { recursive: true }))
+const { signal } = new AbortController()
+/** Shortens the margin of a mark to 30 ms. Otherwise all files of this test would always count as changed. */
+const clock = { ...systemClock(), wallMs: () => Date.now() + 1_970 }
+
+const sh = async (cwd: string, script: string): Promise<string> =>
+  (await promisify(execFile)('bash', ['-c', `${script}\nsleep 0.05`], { cwd, encoding: 'latin1' })).stdout
+
+const DESCRIBE = `
+  find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort
+  find . -type f -print0 | sort -z | xargs -r0 md5sum
+  find . -print0 | sort -z | xargs -0 getfattr -h -d -m - -e hex`
+
+function createFolder(): string {
+  const path = join(mkdtempSync(join(root, 'folder-')), '_data')
+  mkdirSync(path)
+  return path
+}
+
+/** @param meanwhile runs during the live passes */
+async function takePoint(
+  source: string,
+  base?: KeptData,
+  { meanwhile = '', verifies = false } = {},
+): Promise<KeptData> {
+  const copy = new PointCopy(source, createFolder(), clock)
+  if (base) await copy.continueFrom(base, { dataId: 'db' }, { verifies, signal })
+  const livePass = () => copy.pass({ live: true, signal })
+  await Promise.all([livePass().then(livePass), sh(source, meanwhile)])
+  const mark = await copy.pass({ live: false, signal })
+  await copy.finish()
+  return { name: 'db', path: copy.target, point: { id: 'p', increment: { sourceId: 'db', mark } } } as KeptData
+}
+
+async function describeRestored(point: KeptData, target = createFolder()): Promise<string> {
+  await copyKeptData(point, target, clock, signal)
+  return await sh(target, DESCRIBE)
+}
+
+const FILE = fc.constantFrom('x', 'a/x', 'b/x', 'a/in/x', 'b/in/x', `$'a/[*\\\\\\xff\\n'`)
+const PATH = fc.oneof(FILE, FILE, FILE, fc.constantFrom('a', 'b', 'a/in'))
+const SIZE = fc.constantFrom(10, 1_048_576, 1_500_001, 1_500_001, 3_000_000)
+/** Many changes keep the size and the modification time, and some fail. */
+const CHANGE = fc.tuple(FILE, PATH, SIZE, fc.nat(12)).chain(([file, path, size, number]) => {
+  const overwrite = (from: string): string =>
+    `[ -f ${file} ] && dd if=${from} of=${file} bs=128K count=1 seek=${number} conv=notrunc && touch -d @5 ${file}`
+  const create = `rm -rf ${file}; mkdir -p a/in b/in; head -c ${size} /dev/urandom > ${file}; touch -d @5 ${file}`
+  return fc.constantFrom(
+    ...Array.from({ length: 4 }, () => [create, overwrite('/dev/urandom')]).flat(),
+    overwrite('/dev/zero'),
+    `truncate -s ${size} ${file}`,
+    `chown -h ${number} ${path}; chmod 4${number % 8}51 ${path}`,
+    `setfattr -n user.n -v ${number} ${path}; setfacl -m u:${number}:r ${path}; setfacl -d -m u:9:r ${path}`,
+    `ln -f ${file} ${path}`,
+    `mv -T ${file} ${path}`,
+    'mv -T a c; mv -T b a; mv -T c b',
+    `rm -rf ${path}; [ -d a ] || rm a; [ -d b ] || rm b`,
+    `rm -rf ${path}; ln -s b ${path}`,
+    `rm -rf ${file}; ${number % 2 ? 'mkfifo' : 'mkdir'} ${file}`,
+  )
+})
+
+test('every point and every plain copy has the files of its time, whatever is changed or deleted later', async () => {
+  const script = fc.array(CHANGE, { minLength: 2, maxLength: 6 }).map((changes) => changes.join('; sleep 0.01\n'))
+  const choice = { seed: Number(process.env['SEED'] ?? 1), numRuns: Number(process.env['STEPS'] ?? 10) }
+  const source = createFolder()
+  const plain = new FolderCopy(source, createFolder(), clock)
+  const restored = createFolder()
+  const kept: { point: KeptData; files: string }[] = []
+  for (const [before, meanwhile, victim] of fc.sample(fc.tuple(script, script, fc.nat(3)), choice)) {
+    await Promise.all([sh(source, before), plain.pass({ live: true, signal })])
+    const point = await takePoint(source, kept.at(-1)?.point, { meanwhile })
+    const files = await sh(source, DESCRIBE)
+    await plain.pass({ live: false, signal })
+    assert.equal(await sh(plain.target, DESCRIBE), files)
+    assert.ok(await equalsKeptData(point, source, clock, signal))
+    kept.push({ point, files })
+    for (const old of kept.length > 3 ? kept.splice(victim, 1) : []) {
+      assert.equal(await describeRestored(old.point, restored), old.files)
+      rmSync(dirname(old.point.path), { recursive: true })
+    }
+  }
+  for (const { point, files } of kept) assert.equal(await describeRestored(point), files)
+})
+
+test('a point adds only the changed block and the new file, although their directories have changed', async () => {
+  const source = createFolder()
+  await sh(source, 'mkdir up; head -c 8M /dev/urandom > db; for n in 1 2 3; do head -c 500K /dev/urandom > up/$n; done')
+  const first = await takePoint(source)
+  await sh(source, 'printf row 1<> db')
+  assert.equal(await equalsKeptData(first, source, clock, signal), false)
+  await sh(source, 'touch journal up/4')
+  const [added] = await measureFreed([dirname((await takePoint(source, first)).path)])
+  assert.ok(added!.bytes < 200_000, `${added!.bytes} bytes`)
+})
+
+for (const [damage, script] of Object.entries({
+  'a corrupt block': 'printf rot 1<> blocks/*.3',
+  'a missing block': 'rm blocks/*.3',
+  'a corrupt index': `sed -i 's/"files":\\[\\["/&x/' blocks.json`,
+  'a missing file': 'rm _data/db',
+}))
+  test(`a point with ${damage} is not restored, and does not spoil the next one`, async () => {
+    const source = createFolder()
+    await sh(source, 'head -c 2M /dev/urandom > db')
+    const first = await takePoint(source)
+    await sh(dirname(first.path), script)
+    await assert.rejects(describeRestored(first), { code: 'point-corrupt' })
+    const second = await takePoint(source, first, { verifies: damage === 'a corrupt block' })
+    assert.equal(await describeRestored(second), await sh(source, DESCRIBE))
+  })
