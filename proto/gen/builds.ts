@@ -67,6 +67,7 @@ export interface BuildStep {
     | undefined;
   /** Those of all nodes, if their ports are closed to the build. `ADD` does not pass the rules for containers. */
   readonly nodeAddresses: readonly string[];
+  readonly isPreview: boolean;
 }
 
 export interface BuildStep_KnownBasesEntry {
@@ -395,6 +396,7 @@ function createBaseBuildStep(): BuildStep {
     parents: {},
     containment: undefined,
     nodeAddresses: [],
+    isPreview: false,
   };
 }
 
@@ -438,6 +440,9 @@ export const BuildStep = {
     }
     for (const v of message.nodeAddresses) {
       writer.uint32(1210).string(v!);
+    }
+    if (message.isPreview !== false) {
+      writer.uint32(1240).bool(message.isPreview);
     }
     return writer;
   },
@@ -546,6 +551,13 @@ export const BuildStep = {
 
           message.nodeAddresses.push(reader.string());
           continue;
+        case 155:
+          if (tag !== 1240) {
+            break;
+          }
+
+          message.isPreview = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -590,6 +602,7 @@ export const BuildStep = {
       ? Containment.fromPartial(object.containment)
       : undefined;
     message.nodeAddresses = object.nodeAddresses?.map((e) => e) || [];
+    message.isPreview = object.isPreview ?? false;
     return message;
   },
 };

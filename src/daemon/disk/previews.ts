@@ -38,7 +38,11 @@ export function createPreviewGuard(basics: Basics, needs: Needs): NodePart {
     ...loopPart(new ReconcileLoop(basics, { failed, round: () => guard.check() })),
     workerFeature(context) {
       worker = context
-      return {}
+      return {
+        received(frame) {
+          if (frame.$case === 'mayEvict') guard.isEnabled = frame.value
+        },
+      }
     },
     volumeExtension: { beforeStart: (task) => guard.beforeStart(task) },
   }
@@ -56,6 +60,8 @@ function hasPreviewSettings({ spec, serviceAnnotations }: Task): boolean {
 type Components = Needs & Pick<Basics, 'clock'> & Pick<FeatureContext, 'assigned'>
 
 class PreviewGuard {
+  /** As with evictions for memory, the cluster allows it after an upgrade has finished. */
+  isEnabled = false
   readonly #components: Components
   /** How many bytes or inodes were free at the last check of a place that is short. */
   readonly #checkedFree = new Map<Place, number>()
@@ -66,7 +72,7 @@ class PreviewGuard {
 
   async check(): Promise<void> {
     const { collection } = this.#components
-    if (this.#listPreviews().size === 0) return
+    if (!this.isEnabled || this.#listPreviews().size === 0) return
     for (const place of PLACES) {
       const space = collection.measure(place)
       const lack = findLack(space, DISK_LIMITS.short)
@@ -125,7 +131,7 @@ class PreviewGuard {
   /** Returns what the preview has written, if that makes it the cause of a shortage. */
   async #findExcess(stack: string, tasks: readonly Task[], place: Place): Promise<Amount | undefined> {
     const { clock, engine, volumes, collection } = this.#components
-    if (findLack(collection.measure(place), DISK_LIMITS.short) === undefined) return undefined
+    if (!this.isEnabled || findLack(collection.measure(place), DISK_LIMITS.short) === undefined) return undefined
     const own = volumes.cluster
       .live()
       .filter(({ labels, driver }) => ownerOf(labels) === stack && placeOf(driver.name) === place)

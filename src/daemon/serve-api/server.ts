@@ -43,7 +43,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     parts,
     control,
     upload: needs.upload,
-    withRoom: (work) => needs.collection.withRoom(work),
+    withRoom: (work, isPreview) => needs.collection.withRoom(work, isPreview),
     audit: users.audit,
   })
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])

@@ -61,6 +61,8 @@ export interface BuildConfinement {
   readonly scope: string
   /** The stack in whose user namespace the commands run. */
   readonly userNamespace?: string | undefined
+  /** It gets no disk space at the cost of restore points or logs. */
+  readonly isPreview?: boolean | undefined
   /** Refuses `ADD` from addresses that are not public. It uses the host's network, which reaches more than a container. */
   readonly onlyPublicDownloads: boolean
   /** These do not count as public. */

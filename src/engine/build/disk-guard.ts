@@ -4,15 +4,21 @@
  */
 import type { HostConfig } from '../../shared/api-types/containers.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
-import { computeThreshold, DISK_LIMITS } from '../../shared/base/disk-limits.ts'
-import { diskSpaceSync, roomOn } from '../../shared/base/disk-reserve.ts'
+import {
+  chooseBuildLimit,
+  computeRoom,
+  computeThreshold,
+  DISK_LIMITS,
+  type SpaceLimit,
+} from '../../shared/base/disk-limits.ts'
+import { diskSpaceSync } from '../../shared/base/disk-reserve.ts'
 import { hasCode, resourceExhausted } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 
 /** The node's policy for disk space. */
 export interface BuildDisk {
   /** Deletes spare data until `bytes` fit without touching the reserve, as far as that is possible. */
-  makeRoom(bytes: number): Promise<void>
+  makeRoom(bytes: number, isPreview: boolean): Promise<void>
   /** Estimates how many bytes `makeRoom` can free. It may take seconds. */
   measureSpare(): Promise<number>
 }
@@ -35,18 +41,20 @@ const ADVICE = '"essaim system df" on the node shows what uses the space'
 
 export class DiskGuard implements Disposable {
   readonly #parts: GuardParts
-  readonly #reserveBytes: number
+  readonly #isPreview: boolean
   readonly #full = new AbortController()
   /** The bytes that were used up before each of the last checks. */
   #written: readonly number[] = []
+  #limit: SpaceLimit = DISK_LIMITS.builds
+  #reserveBytes = 0
   #roomBytes = 0
   #maxFileBytes: number | undefined
   #isMakingRoom = false
   #timer: Timer | undefined
 
-  constructor(parts: GuardParts) {
+  constructor(parts: GuardParts, isPreview: boolean) {
     this.#parts = parts
-    this.#reserveBytes = computeThreshold(diskSpaceSync(parts.dataRoot), DISK_LIMITS.builds).bytes
+    this.#isPreview = isPreview
   }
 
   /** Aborts with resource-exhausted `no-space`. */
@@ -57,8 +65,11 @@ export class DiskGuard implements Disposable {
   /** @throws resource-exhausted `no-space` */
   async start(): Promise<void> {
     const { disk, dataRoot, clock } = this.#parts
-    await disk.makeRoom(0)
-    this.#roomBytes = roomOn(dataRoot)
+    await disk.makeRoom(0, this.#isPreview)
+    const space = diskSpaceSync(dataRoot)
+    this.#limit = chooseBuildLimit(space, this.#isPreview)
+    this.#reserveBytes = computeThreshold(space, this.#limit).bytes
+    this.#roomBytes = computeRoom(space, this.#limit)
     if (this.#roomBytes < 0) throw this.#noSpace()
     this.#timer = clock.every(CHECK_MS, () => this.#check())
   }
@@ -92,7 +103,7 @@ export class DiskGuard implements Disposable {
   }
 
   #check(): void {
-    const room = roomOn(this.#parts.dataRoot)
+    const room = computeRoom(diskSpaceSync(this.#parts.dataRoot), this.#limit)
     const written = Math.max(0, this.#roomBytes - room)
     this.#roomBytes = room
     this.#written = [...this.#written, written].slice(-CHECKS_AHEAD)
@@ -106,7 +117,7 @@ export class DiskGuard implements Disposable {
     if (this.#isMakingRoom) return
     this.#isMakingRoom = true
     void this.#parts.disk
-      .makeRoom(bytes)
+      .makeRoom(bytes, this.#isPreview)
       .catch((error: unknown) => this.#full.abort(error))
       .finally(() => (this.#isMakingRoom = false))
   }

@@ -95,7 +95,7 @@ class ImageBuilder implements Builder {
   }
 
   async #buildGuarded(run: Omit<BuildRun, 'scratch'>): Promise<string> {
-    using guard = new DiskGuard(this.#options)
+    using guard = new DiskGuard(this.#options, run.request.confinement?.isPreview === true)
     await guard.start()
     const request = { ...run.request, container: await guard.limitFiles(run.request.container) }
     try {

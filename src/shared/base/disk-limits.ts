@@ -75,3 +75,7 @@ export function findLack(space: Space, limit: SpaceLimit): keyof Amount | undefi
 export function computeRoom(space: Space, limit: SpaceLimit): number {
   return findLack(space, limit) === 'files' ? -1 : space.freeBytes - computeThreshold(space, limit).bytes
 }
+
+/** The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are gone. */
+export const chooseBuildLimit = (space: Space, isPreview: boolean): SpaceLimit =>
+  isPreview && findLack(space, DISK_LIMITS.short) === undefined ? DISK_LIMITS.short : DISK_LIMITS.builds

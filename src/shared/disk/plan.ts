@@ -101,10 +101,6 @@ export function planForBuild(bytes: number, isPreview = false): EvictionPlan {
   }
 }
 
-/** The build of a preview stops before it makes space short, which would evict restore points. If it is short, they are gone. */
-export const chooseBuildLimit = (space: Space, isPreview: boolean): SpaceLimit =>
-  isPreview && findLack(space, DISK_LIMITS.short) === undefined ? DISK_LIMITS.short : DISK_LIMITS.builds
-
 /** Gives work that has failed on a full disk more room than it had `before`. */
 export function planForRetry(before: Space, isPreview: boolean): EvictionPlan {
   const wanted = before.freeBytes + Math.min(toBytes(before, MARGIN_PERCENT), MAX_RETRY_BYTES)

@@ -8,7 +8,7 @@ import type { ControlClient } from '../../shared/peer/control-client.ts'
 
 export interface GitComponents {
   /** Repeats work that has failed for lack of disk space, after deleting spare data. */
-  withRoom<T>(work: () => Promise<T>): Promise<T>
+  withRoom<T>(work: () => Promise<T>, isPreview: boolean): Promise<T>
   readonly clock: Clock
   readonly logger: Logger
   readonly control: ControlClient

@@ -51,7 +51,7 @@ export async function deployBranch(
   }
   try {
     const folder = join(call.folder, 'checkout')
-    const { commit, subject, author, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch.name)
+    const { commit, subject, author, submodules } = await checkOutWithRoom(parts, { ...call, folder }, branch)
     Object.assign(handled, { commit, subject: toText(subject, MAX_SUBJECT_LENGTH, []) })
     if (commit === branch.commit && branch.isRetried !== true) return branch
     const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
@@ -102,16 +102,17 @@ function isRefusal(error: unknown, isPreview: boolean): error is EssaimError {
 }
 
 /** Creates the call's folder. */
-function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: string): Promise<Checkout> {
+function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: GitBranch): Promise<Checkout> {
+  const isPreview = branch.stack !== call.source.id
   return parts.withRoom(async () => {
     mkdirSync(call.folder)
     try {
-      return await checkOut(call, branch, parts.roomBytes)
+      return await checkOut(call, branch.name, parts.roomBytes)
     } catch (error) {
       await deleteTree(call.folder)
       throw error
     }
-  })
+  }, isPreview)
 }
 
 /** The advice in an error is for somebody who deploys by hand. */

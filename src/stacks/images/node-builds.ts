@@ -108,7 +108,9 @@ export class NodeBuilds {
     if (limit.activeCount >= BUILDS_AT_ONCE) output.write('Waiting for other builds on this node\n')
     try {
       // A cancelled build of the same stack may still be cleaning up.
-      return { built: await this.#stacks.run(order.stack, () => limit(() => this.#parts.disk.withRoom(run))) }
+      return {
+        built: await this.#stacks.run(order.stack, () => limit(() => this.#parts.disk.withRoom(run, order.isPreview))),
+      }
     } catch (error) {
       const code = systemErrorCode(error) ?? ''
       const lacksSpace = FULL_DISK.includes(code)

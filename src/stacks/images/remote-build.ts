@@ -148,6 +148,7 @@ function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
     shmBytes,
     bases,
     secrets: Object.fromEntries(secrets),
+    isPreview: build.isPreview,
     isOfDeployer: deployer !== undefined,
     containment,
     nodeAddresses: build.nodeAddresses,

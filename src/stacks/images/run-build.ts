@@ -108,6 +108,7 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
     confinement: {
       scope: toScope(stack, order.isOfDeployer),
       userNamespace: order.containment?.ownIds ? order.containment.stack : undefined,
+      isPreview: order.isPreview,
       onlyPublicDownloads: order.isOfDeployer,
       nodeAddresses: order.nodeAddresses ?? [],
       blocked: order.containment,

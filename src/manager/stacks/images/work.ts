@@ -84,6 +84,7 @@ function assignBuild(
     deployer,
     containment,
     nodeAddresses: containment?.blocksNodePorts === true ? [...view.list('node')].flatMap(listAddressesOf) : [],
+    isPreview: view.byName('gitSource', stack).length > 0,
     uploadScope: toUploadScope(stack, author),
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),

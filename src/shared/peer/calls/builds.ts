@@ -43,6 +43,7 @@ export const BUILD_ORDER = z.object({
   noNetwork: z.boolean(),
   shmBytes: z.number(),
   isOfDeployer: z.boolean(),
+  isPreview: z.optional(z.boolean()),
   /** Absent unless the stack is contained. */
   containment: z.optional(
     z.object({ stack: z.string(), ownIds: z.boolean(), blocksMetadata: z.boolean(), blocksNodePorts: z.boolean() }),
