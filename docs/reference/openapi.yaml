@@ -2642,6 +2642,24 @@ paths:
                 $ref: "#/components/schemas/VolumeHistory"
         default:
           $ref: "#/components/responses/Error"
+  /volume-history/losses:
+    get:
+      operationId: getVolumeHistoryLosses
+      tags:
+        - volume-history
+      description: Says for each volume how much would be lost now.
+      x-role: viewer
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/VolumeLoss"
+        default:
+          $ref: "#/components/responses/Error"
   /volume-history/points:
     post:
       operationId: postVolumeHistoryPoints
@@ -6787,6 +6805,35 @@ components:
         - BeforeRelease
         - KeptAs
       description: Earlier data of a volume that can be restored.
+    VolumeLoss:
+      type: object
+      properties:
+        VolumeID:
+          type: string
+        ByMistakeSeconds:
+          type: integer
+          description: After a wrong command or a bad migration. Restore points and backups count.
+          format: int64
+        WithNodeSeconds:
+          type: integer
+          description: After the loss of its node. Replicas and backups count.
+          format: int64
+        Obstacle:
+          type: string
+          enum:
+            - ""
+            - too-large
+            - too-busy
+            - no-space
+            - failed
+            - no-response
+          description: Why it gets fewer periodic restore points, or why they are not counted.
+      required:
+        - VolumeID
+        - ByMistakeSeconds
+        - WithNodeSeconds
+        - Obstacle
+      description: The span of a volume's latest changes that could not be brought back. -1 if all its data would be lost.
     VolumeReplication:
       type: object
       properties:

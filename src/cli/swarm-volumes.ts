@@ -1,5 +1,6 @@
 /** What `essaim volume …` and `essaim node drain` do with the volumes of the whole swarm. */
 import { setTimeout as delay } from 'node:timers/promises'
+import { formatLoss, LOSS_OBSTACLES, type VolumeLoss } from '../shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../shared/api-types/volumes.ts'
 import { failedPrecondition, hasClass } from '../shared/base/errors.ts'
 import { hasEngineCode } from './client-errors.ts'
@@ -32,13 +33,15 @@ export async function fromSwarm<T>(ask: () => Promise<T>): Promise<T | undefined
 
 export const formatReference = ({ Name, Node }: SwarmVolume): string => `${Name}@${Node}`
 
-const FIELDS: Fields<SwarmVolume> = {
+const FIELDS: Fields<SwarmVolume & { readonly loss: VolumeLoss | undefined }> = {
   ID: ['ID', ({ ID }) => ID],
   Name: ['VOLUME NAME', ({ Name }) => Name],
   Driver: ['DRIVER', ({ Driver }) => Driver],
   Node: ['NODE', ({ Node }) => Node],
   Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size, 3))],
   Users: ['USED BY', ({ Users, InUse }) => formatUsers(Users) || (InUse ? 'a container' : '')],
+  MistakeLoses: ['MISTAKE LOSES', ({ loss }) => (loss ? formatLoss(loss.ByMistakeSeconds) : 'N/A')],
+  FailureLoses: ['DEAD NODE LOSES', ({ loss }) => (loss ? formatLoss(loss.WithNodeSeconds) : 'N/A')],
   Backup: ['LAST BACKUP', ({ Backup }) => Backup || 'none'],
   Status: ['STATUS', ({ Status }) => Status],
   ...labelFields(({ Labels }) => Labels),
@@ -48,18 +51,28 @@ function formatUsers(users: readonly string[]): string {
   return users.length > 3 ? `${users.slice(0, 2).join(', ')} and ${users.length - 2} more` : users.join(', ')
 }
 
-export function renderSwarmVolumes(
+export async function printSwarmVolumes(
+  cli: Cli,
   volumes: readonly SwarmVolume[],
-  format: string | undefined,
-  quiet: boolean,
-): string {
-  const rows = volumes.toSorted((a, b) => formatReference(a).localeCompare(formatReference(b), 'en', { numeric: true }))
-  return renderListing(rows, {
+  { format, quiet }: { readonly format: string | undefined; readonly quiet: boolean },
+): Promise<void> {
+  // This asks all nodes. A manager of an earlier version does not have the route.
+  const showsLosses = !quiet && (format === undefined || /^table$|json|Loses/.test(format))
+  const losses = showsLosses ? await fromSwarm(() => cli.client().call('GET /volume-history/losses')) : undefined
+  const rows = volumes
+    .toSorted((a, b) => formatReference(a).localeCompare(formatReference(b), 'en', { numeric: true }))
+    .map((volume) => ({ ...volume, loss: losses?.find(({ VolumeID }) => VolumeID === volume.ID) }))
+  const columns = ['Name', 'Driver', 'Node', 'Size', 'Users', 'MistakeLoses', 'FailureLoses', 'Backup', 'Status']
+  const listing = renderListing(rows, {
     fields: FIELDS,
-    columns: '{{.Name}}\t{{.Driver}}\t{{.Node}}\t{{.Size}}\t{{.Users}}\t{{.Backup}}\t{{.Status}}',
+    columns: columns.map((name) => `{{.${name}}}`).join('\t'),
     format,
     quiet: quiet ? ({ ID }) => ID : undefined,
   })
+  cli.stdout.write(listing)
+  if (format !== undefined) return
+  for (const { Name, loss } of rows)
+    if (loss?.Obstacle) cli.stderr.write(`WARNING: volume ${Name} ${LOSS_OBSTACLES[loss.Obstacle]}\n`)
 }
 
 /** Returns a function that prints a line whenever the text for a key changes. */

@@ -165,7 +165,7 @@ const FOR_VIEWERS = `
   GET /stacks | GET /stacks/{name}/releases | GET /stacks/{name}/releases/{number} | GET /stacks/{name}/git
   GET /stacks/{name}/containment
   GET /metrics | GET /metrics/current | GET /metrics/series
-  GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id}`
+  GET /volumes | GET /volumes/{name...} | GET /swarm/volumes | GET /swarm/volumes/{id} | GET /volume-history/losses`
 const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /services/create | POST /services/{id}/update | POST /services/{id}/webhook | DELETE /services/{id}
   GET /secrets | GET /secrets/{id} | POST /secrets/create | POST /secrets/{id}/update | DELETE /secrets/{id}

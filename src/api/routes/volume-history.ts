@@ -7,6 +7,7 @@ import type {
   RestoredEntry,
   VolumeHistory,
   VolumeHistoryEntry,
+  VolumeLoss,
 } from '../../shared/api-types/volume-history.ts'
 import { ownRoute, type Caller } from '../own-route.ts'
 import type { ApiRoute } from '../route.ts'
@@ -27,6 +28,7 @@ export interface VolumeHistoryDeps {
   ): Promise<readonly VolumeHistoryEntry[]>
   createPoint(request: ManualPointRequest, call: Call): Promise<ManualPoint>
   deletePoint(id: string, call: Call): Promise<void>
+  listLosses(signal: AbortSignal): Promise<readonly VolumeLoss[]>
   nowMs(): number
 }
 
@@ -35,6 +37,7 @@ const toCall = (caller: Caller): Call => ({ deployer: deployerOf(caller), signal
 export function volumeHistoryRoutes(deps: VolumeHistoryDeps): readonly ApiRoute[] {
   return [
     ownRoute('GET /volume-history', (ctx) => deps.read(ctx.query.volume, toCall(ctx))),
+    ownRoute('GET /volume-history/losses', ({ signal }) => deps.listLosses(signal)),
     ownRoute('POST /volume-history/restore', (ctx) =>
       deps.restore({ ...ctx.body, atMs: parseTime(ctx.body.At, deps.nowMs()) }, toCall(ctx)),
     ),

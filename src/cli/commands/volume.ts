@@ -12,7 +12,7 @@ import { labelFields } from '../output/labels.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { humanSize } from '../output/units.ts'
 import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
-import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, renderSwarmVolumes } from '../swarm-volumes.ts'
+import { awaitMove, formatReference, fromSwarm, listSwarmVolumes, printSwarmVolumes } from '../swarm-volumes.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 import { failover, update } from './volume-replication.ts'
@@ -132,7 +132,7 @@ const ls: CommandSpec = {
     const list = (): Promise<readonly SwarmVolume[]> => listSwarmVolumes(cli, filters)
     const ofSwarm = options['allNodes'] === true ? await list() : isForPeople ? await fromSwarm(list) : undefined
     if (ofSwarm !== undefined) {
-      cli.stdout.write(renderSwarmVolumes(ofSwarm, format, quiet))
+      await printSwarmVolumes(cli, ofSwarm, { format, quiet })
       if (isForPeople) await noteOthers(cli, ofSwarm, filters)
       if (isForPeople) await warnOfBackups(cli)
       return 0

@@ -17,6 +17,7 @@ interface Needs {
 }
 
 const load = () => import('../../data/history/index.ts')
+const loadLosses = () => import('../../data/history/losses.ts')
 const loadManual = () => import('../../data/history/manual-points.ts')
 
 function servePoints(peers: Peers, points: RestorePoints): void {
@@ -37,6 +38,7 @@ function servePoints(peers: Peers, points: RestorePoints): void {
     await points.purge(volumeIds)
     return {}
   })
+  peers.onCall('points.coverage', async () => points.periodic.listCoverage().slice(0, MAX_POINTS))
   peers.onCall('points.create', (point, { signal }) => points.manual.create(point, signal).then(() => ({})))
   peers.onCall('points.delete-manual', (point) => points.manual.delete(point).then(() => ({})))
 }
@@ -57,6 +59,7 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
         return { Entries: entries.filter(({ Kind }) => Kind === 'removed'), SilentNodes: [] }
       },
       restore: async (request, call) => (await load()).restoreFromHistory(components, request, call),
+      listLosses: async (signal) => (await loadLosses()).listLosses(components, signal),
       createPoint: async (request, call) => (await loadManual()).createPoint(components, request, call),
       deletePoint: async (id, call) => (await loadManual()).deletePoint(components, id, call),
       async purge(reference, { local, signal }) {

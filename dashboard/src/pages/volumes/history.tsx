@@ -112,7 +112,8 @@ export function History({ volumeId }: { readonly volumeId: string }) {
   const chosen = target ? entries.find(({ ID }) => ID === target) : entries[0]
   const empty = (
     <Empty title="Nothing to restore yet">
-      A release makes a restore point before new code runs. A replicated volume also gets one every minute.
+      A release makes a restore point before new code runs. While the volume of a stack changes, it also gets one every
+      five minutes.
     </Empty>
   )
   const rows = toMoments(entries, releases.data ?? [])

@@ -1,6 +1,7 @@
 /** The volumes. The page answers: is my data safe? */
 import type { BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
+import { formatLoss, type VolumeLoss } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
@@ -26,17 +27,22 @@ import { RemovedVolumePage, Users, VolumePage, type RemovedVolume } from './volu
 
 /** No event tells how far a move has come. */
 const EVERY_MS = 2_000
+/** Each request asks all nodes. */
+const LOSSES_EVERY_MS = 10_000
 const DATA_PROBLEMS: readonly Problem['Kind'][] = ['backup', 'no-backup', 'volume', 'copy-lags']
 
 /** `name` is the id of a volume, or its name. Several nodes may have a volume of one name: then they are listed. */
 export function VolumesPage({ name }: PageProps) {
   const live = useLive('GET /swarm/volumes', { everyMs: EVERY_MS })
   const backups = useLive(useMay('deployer') ? 'GET /backups' : undefined).data
+  const losses = useLive('GET /volume-history/losses', { everyMs: LOSSES_EVERY_MS }).data
+  const lossOf: FindLoss = ({ ID }) => losses?.find(({ VolumeID }) => VolumeID === ID)
   const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
   const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
   const removed = useRemoved(backups)
   const gone = removed.find(({ VolumeID }) => VolumeID === name)
-  if (name !== '' && matches[0] && matches.length === 1) return <VolumePage volume={matches[0]} backups={backups} />
+  if (name !== '' && matches[0] && matches.length === 1)
+    return <VolumePage volume={matches[0]} backups={backups} loss={lossOf(matches[0])} />
   if (name !== '' && gone) return <RemovedVolumePage volume={gone} />
   const rows = matches.toSorted((a, b) => compareNames(`${a.Name}@${a.Node}`, `${b.Name}@${b.Node}`))
   const empty = (
@@ -49,7 +55,13 @@ export function VolumesPage({ name }: PageProps) {
       <Problems problems={problems} />
       <Loaded live={live}>
         {() => (
-          <Table label="Volumes" columns={toColumns(problems)} rows={rows} rowKey={({ ID }) => ID} empty={empty} />
+          <Table
+            label="Volumes"
+            columns={toColumns(problems, lossOf)}
+            rows={rows}
+            rowKey={({ ID }) => ID}
+            empty={empty}
+          />
         )}
       </Loaded>
       {removed.length > 0 && (
@@ -73,7 +85,11 @@ function useRemoved(backups: BackupStatus | undefined): readonly RemovedVolume[]
 
 const NONE = <span class="muted">none</span>
 
-const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[] => [
+type FindLoss = (volume: SwarmVolume) => VolumeLoss | undefined
+
+const showLoss = (seconds: number | undefined) => seconds !== undefined && formatLoss(seconds)
+
+const toColumns = (problems: readonly Problem[], lossOf: FindLoss): readonly Column<SwarmVolume>[] => [
   { title: 'Volume', sortBy: ({ Name }) => Name, cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
   {
     title: 'State',
@@ -90,6 +106,8 @@ const toColumns = (problems: readonly Problem[]): readonly Column<SwarmVolume>[]
     cell: ({ NodeID, Node }) => <a href={href('nodes', NodeID)}>{Node}</a>,
   },
   { title: 'Copies', wideOnly: true, cell: (volume) => <CopiesCell volume={volume} /> },
+  { title: 'A mistake loses', wideOnly: true, cell: (volume) => showLoss(lossOf(volume)?.ByMistakeSeconds) },
+  { title: 'A dead node loses', wideOnly: true, cell: (volume) => showLoss(lossOf(volume)?.WithNodeSeconds) },
   { title: 'Last backup', cell: ({ Backup }) => formatLastBackup(Backup) || NONE },
   {
     title: 'Size',

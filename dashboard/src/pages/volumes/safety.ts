@@ -62,7 +62,7 @@ export function formatRisk(volume: SwarmVolume): string {
   const copies = currentCopiesOf(volume)
   const loss = `If ${volume.Node} is lost,`
   const hasBackup = volume.HasBackup ?? describesUsableBackup(volume.Backup)
-  const backup = hasBackup ? 'There is a backup too.' : 'There is no backup, so a deleted file is gone.'
+  const backup = hasBackup ? 'There is a backup too.' : 'There is no backup.'
   const behind = volume.Replication?.Copies.find(({ NodeID }) => NodeID !== volume.NodeID)
   if (copies.length > 0) return `${loss} a current copy remains on ${formatList(copies)}. ${backup}`
   if (behind) return `${loss} recent changes are lost, because the copy on ${behind.Node} is behind. ${backup}`

@@ -1,6 +1,7 @@
 /** The page of one volume. */
 import type { BackupStatus, BackupSubject } from '../../../../src/shared/api-types/backups.ts'
-import type { VolumeHistoryEntry } from '../../../../src/shared/api-types/volume-history.ts'
+import { formatLoss, LOSS_OBSTACLES } from '../../../../src/shared/api-types/volume-history.ts'
+import type { VolumeHistoryEntry, VolumeLoss } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { ownerOf } from '../../../../src/shared/base/stack-labels.ts'
 import { href, useParam } from '../../app/router.ts'
@@ -36,9 +37,10 @@ interface VolumeProps {
   readonly volume: SwarmVolume
   /** Viewers cannot read this. */
   readonly backups: BackupStatus | undefined
+  readonly loss: VolumeLoss | undefined
 }
 
-export function VolumePage({ volume, backups }: VolumeProps) {
+export function VolumePage({ volume, backups, loss }: VolumeProps) {
   const problems = useStatus().data?.Problems.filter((problem) => concernsVolume(problem, volume)) ?? []
   const subject = backups?.Items.find(({ VolumeID }) => VolumeID === volume.ID)
   const mayRestore = useMay('deployer', ownerOf(volume.Labels))
@@ -54,6 +56,8 @@ export function VolumePage({ volume, backups }: VolumeProps) {
     Size: volume.Size >= 0 && formatBytes(volume.Size),
     Driver: volume.Driver,
     Created: <Ago at={volume.CreatedAt} />,
+    'A mistake loses': loss !== undefined && formatLoss(loss.ByMistakeSeconds),
+    'A dead node loses': loss !== undefined && formatLoss(loss.WithNodeSeconds),
     'Last backup': subject === undefined && formatLastBackup(volume.Backup),
   }
   return (
@@ -70,6 +74,7 @@ export function VolumePage({ volume, backups }: VolumeProps) {
           {text}.
         </Notice>
       )}
+      {loss?.Obstacle && <Notice tone="warning">This volume {LOSS_OBSTACLES[loss.Obstacle]}.</Notice>}
       <Facts facts={facts} />
       {volume.Replication && volume.Options['copies'] !== '1' && <Copies volume={volume} />}
       {mayRestore && <History volumeId={volume.ID} />}

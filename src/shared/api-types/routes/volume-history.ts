@@ -64,7 +64,21 @@ export type ManualPointRequest = Infer<typeof ManualPointRequest>
 export const ManualPoint = z.object({ ID: TEXT, Volumes: TEXTS })
 export type ManualPoint = Infer<typeof ManualPoint>
 
+/** The span of a volume's latest changes that could not be brought back. -1 if all its data would be lost. */
+export const VolumeLoss = z.object({
+  VolumeID: TEXT,
+  /** After a wrong command or a bad migration. Restore points and backups count. */
+  ByMistakeSeconds: INTEGER,
+  /** After the loss of its node. Replicas and backups count. */
+  WithNodeSeconds: INTEGER,
+  /** Why it gets fewer periodic restore points, or why they are not counted. */
+  Obstacle: z.enum(['', 'too-large', 'too-busy', 'no-space', 'failed', 'no-response']),
+})
+export type VolumeLoss = Infer<typeof VolumeLoss>
+
 export const VOLUME_HISTORY_ROUTES = {
+  /** Says for each volume how much would be lost now. */
+  'GET /volume-history/losses': { role: 'viewer', reply: z.array(VolumeLoss) },
   /** Lists the restore points and backups of a volume, which may have been removed. */
   'GET /volume-history': {
     role: 'deployer',

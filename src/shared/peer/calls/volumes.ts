@@ -20,6 +20,13 @@ const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
 
 const MANUAL_POINT = z.object({ id: z.string(), volumeIds: TEXTS })
 
+const COVERAGE = z.object({
+  volumeId: z.string(),
+  /** The span of the changes that no point has. Absent without a point. */
+  ageMs: z.optional(z.number().check(z.nonnegative(), z.lte(Number.MAX_SAFE_INTEGER))),
+  obstacle: z.optional(z.enum(['too-large', 'too-busy', 'no-space', 'failed'])),
+})
+
 export const VOLUME_CALLS = {
   /** The reply has those of the folders in which the node has files, and those of the volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
@@ -29,6 +36,8 @@ export const VOLUME_CALLS = {
     request: z.object({ names: TEXTS }),
     reply: listOf(z.string(), MAX_POINTS),
   },
+  /** The reply has an entry for each volume that the node owns. */
+  'points.coverage': { callers: MANAGERS, request: NOTHING, reply: listOf(COVERAGE, MAX_POINTS) },
   'points.create': { callers: MANAGERS, request: MANUAL_POINT, reply: NOTHING },
   'points.delete-manual': { callers: MANAGERS, request: MANUAL_POINT, reply: NOTHING },
   /** Deletes the restore points and the removed data of these volumes. */
