@@ -246,7 +246,11 @@ export class MemoryWatch {
     const { id } = killed.container
     const history = addReading(killed.history, 0, killed.peakBytes)
     const users = this.#listUsers().map((user) => (user.id === id ? { ...user, history } : user))
-    return rankVictims(users).find(({ user }) => user.id === id)
+    const victim = rankVictims(users).find(({ user }) => user.id === id)
+    if (victim !== undefined || killed.container.oomScoreAdj !== SUSPECT_SCORE) return victim
+    // While evictions were off, a leak has filled the node for so long that this became its baseline.
+    const user = toMemoryUser(killed.container, history)
+    return { user, reason: 'grown', culprit: user }
   }
 
   #evict(victim: Victim | undefined, room: MemoryRoom): void {

@@ -12,9 +12,11 @@ export const EXPENDABLE_SCORE = 1_000
 export const SUSPECT_SCORE = 950
 /** All memory of a new container is growth. So each of its processes goes before those of a steady container. */
 const ARRIVING_SCORE = 750
-/** A stateless container that has risen in the last minute. */
-const RISING_SCORE = 725
-const STEADY_SCORE = 700
+const STATELESS_SCORE = 700
+/** Added for a container that has risen in the last minute. */
+const RISING_PENALTY = 25
+/** The score of containers with data is a multiple of this, because each change is written to every process. */
+const SCORE_STEP = 50
 const PROTECTED_SCORE = 0
 
 /** Returns the `oom_score_adj` of a container that has not been measured yet. */
@@ -26,21 +28,34 @@ export function planStartScore(user: MemoryUser): number {
 /** Returns the score of each container, by id. See `toProcessScore`. */
 export function planOomScores(users: readonly MemoryUser[], room: MemoryRoom): ReadonlyMap<string, number> {
   const suspect = findSuspect(users, room)
+  const dataScore = computeDataScore(users, room)
   const toScore = (user: MemoryUser): number => {
-    const { usedBytes } = user.history
     if (user.kind === 'expendable') return EXPENDABLE_SCORE
     if (user === suspect) return SUSPECT_SCORE
-    if (hasData(user) || usedBytes < user.reservedBytes) return PROTECTED_SCORE
-    if (user.history.arrival !== undefined) return ARRIVING_SCORE
-    return computeNewGrowth(user.history) < SIGNIFICANT_BYTES ? STEADY_SCORE : RISING_SCORE
+    if (user.kind === 'database') return PROTECTED_SCORE
+    const penalty = computeNewGrowth(user.history) < SIGNIFICANT_BYTES ? 0 : RISING_PENALTY
+    if (isProtected(user)) return dataScore + penalty
+    return user.history.arrival === undefined ? STATELESS_SCORE + penalty : ARRIVING_SCORE
   }
   return new Map(users.map((user) => [user.id, toScore(user)]))
 }
 
-export const dependsOnProcessSize = (score: number): boolean => score === STEADY_SCORE || score === RISING_SCORE
+const isProtected = (user: MemoryUser): boolean => hasData(user) || user.history.usedBytes < user.reservedBytes
 
 /**
- * Returns the `oom_score_adj` for one process of a container. In a settled, stateless container it cancels the size of
+ * Returns the score of containers with data, or within their reservation. It is just above the size of the largest of
+ * them. So a new worker goes before a steady database, but usually after the stateless tasks.
+ */
+function computeDataScore(users: readonly MemoryUser[], { totalBytes }: MemoryRoom): number {
+  const largestBytes = Math.max(0, ...users.filter(isProtected).map(({ history }) => history.usedBytes))
+  const steps = Math.ceil((1_000 * largestBytes) / totalBytes / SCORE_STEP)
+  return Math.min(steps * SCORE_STEP, STATELESS_SCORE - SCORE_STEP)
+}
+
+export const dependsOnProcessSize = (score: number): boolean => score > PROTECTED_SCORE && score < ARRIVING_SCORE
+
+/**
+ * Returns the `oom_score_adj` for one process of a container. Below the score of arrivals, it cancels the size of
  * the process. The kernel then compares growth, whether a container has one large process or many small ones.
  *
  * @param share of the process in the memory for containers, from 0 to 1

@@ -169,3 +169,17 @@ test('the workers of a leak go to the kernel before one large process, wherever 
     }),
   )
 })
+
+test('a burst that no reading has seen loses a worker before a steady task with data, whatever protects the leak', () => {
+  const leaks = fc.constantFrom<Partial<MemoryUser>>({}, { kind: 'data' }, { reservedBytes: 600 * MIB })
+  const kinds = fc.constantFrom('data', 'database')
+  fc.assert(
+    fc.property(leaks, kinds, fc.integer({ min: 5, max: 500 }), (traits, kind, leakMib) => {
+      const [users, room] = toNode({ db: { ...db, kind }, leak: { ...traits, history: steady(leakMib) } }, 300)
+      const scores = planOomScores(users, room)
+      // A new worker inherits the adjustment of its parent.
+      const worker = toProcessScore(scores.get('leak')!, MIB / room.totalBytes) + (16_000 * MIB) / room.totalBytes
+      assert.ok(worker > toBadness(scores.get('db'), db.history.usedBytes / room.totalBytes))
+    }),
+  )
+})
