@@ -79,7 +79,7 @@ test('nine services of 150 MiB are released on nodes of 3,000, 400 and 400 MiB, 
   await activateOnly('large', 'w1', 'w2')
   await release('nine', toServices(9, 150))
   await untilTop(/(^nine_s\d .* CPU, 1[78]\dMiB\n?){9}/m)
-  await untilTop(/needs .* more memory to survive the loss of its largest node, large/)
+  await untilTop(/needs .* more memory to take over the tasks of its largest node, large/)
   assert.deepEqual(await listTasks('failed'), [])
   assert.equal((await listTasks('running')).length, 9)
 })
@@ -142,7 +142,7 @@ test('one of three nodes that are 70 % full fails: the forecast has warned, and 
   const healthy = (await listTasks('running')).filter(({ NodeID }) => NodeID !== lostId)
   assert.equal(healthy.length, 4)
   await cluster.host('w3').host.kill()
-  await untilReported(large, '/tasks', /evicted for lack of memory: waiting for \d+MB/)
+  await untilReported(large, '/tasks', /evicted for lack of memory: waiting for \d+ MiB/)
   await eventually('a retry of both tasks', async () => (await listTasks('failed')).length >= 4, 120_000)
 
   await activateOnly('large', ...SMALL)

@@ -6,12 +6,14 @@ import { MAX_TASK_BYTES, memoryForTasks } from '../placement/index.ts'
 import { isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
-import { isWanted, stateOf } from '../task-rules/task-life.ts'
+import { isWanted, stateOf, wasEvicted } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { NodePeaks } from './peaks.ts'
 
 /** An estimate can fall at the end of each window. A day covers the cycle of most applications. */
 const WINDOW_MS = 24 * 3_600_000
+/** An update after an eviction has probably fixed a leak, so its first window is short. */
+const FIX_WINDOW_MS = 10 * 60_000
 const MEMORY_STEP_BYTES = 4 * 2 ** 20
 const CPU_STEP_NANOS = 0.01e9
 /** CPU use is averaged over about five minutes. A burst only slows other tasks briefly, and needs no room. */
@@ -21,9 +23,11 @@ const MAX_TASK_NANO_CPUS = 4_096e9
 
 const NO_AMOUNTS: Amounts = { memoryBytes: 0, nanoCpus: 0 }
 
-/** The peaks of one service since `startMs`. A new leader starts new windows. */
+/** The peaks of one service until `endMs`. A new leader starts new windows. */
 interface Window {
-  readonly startMs: number
+  readonly endMs: number
+  /** The tasks of earlier versions do not count. */
+  readonly measuresFix: boolean
   readonly specVersion: number
   readonly memory: NodePeaks
   readonly cpu: NodePeaks
@@ -51,12 +55,12 @@ export class Estimator {
       if (task?.nodeId !== node.id || service === undefined || wasRolledBack(service, task, node)) continue
       const used = this.#toAmounts(node, measured)
       averages.set(task.id, used.nanoCpus)
-      const window = this.#openWindow(service, nowMs)
+      const window = this.#openWindow(view, service, nowMs)
+      if (window.measuresFix && isTaskDirty(service, task, node)) continue
       window.memory.add(node.id, used.memoryBytes)
       window.cpu.add(node.id, used.nanoCpus)
       window.lastNodeId = node.id
-      if (nowMs - window.startMs >= WINDOW_MS || needsReview(view.get('estimate', service.id), used))
-        due.add(service.id)
+      if (nowMs >= window.endMs || needsReview(view.get('estimate', service.id), used)) due.add(service.id)
     }
     this.#cpuAverages.set(node.id, averages)
     return due
@@ -92,7 +96,7 @@ export class Estimator {
     const nodeIds = new Set([window.lastNodeId, ...running.map(({ nodeId }) => nodeId)])
     const memoryBytes = window.memory.raise(before.memoryBytes, nodeIds)
     const nanoCpus = window.cpu.raise(before.nanoCpus, nodeIds)
-    if (nowMs - window.startMs < WINDOW_MS) return { memoryBytes, nanoCpus }
+    if (nowMs < window.endMs) return { memoryBytes, nanoCpus }
     this.#windows.delete(service.id)
     return { memoryBytes: window.memory.lower(memoryBytes), nanoCpus: window.cpu.lower(nanoCpus) }
   }
@@ -104,9 +108,13 @@ export class Estimator {
     return hasRolledBack(service) ? undefined : { ...window, specVersion: service.specVersion }
   }
 
-  #openWindow(service: Service, nowMs: number): Window {
+  #openWindow(view: ReadView, service: Service, nowMs: number): Window {
+    const previousVersion = this.#windows.get(service.id)?.specVersion ?? service.specVersion
+    const measuresFix = previousVersion !== service.specVersion && hadEviction(view, service, previousVersion)
+    if (measuresFix) this.#windows.delete(service.id)
     const window = this.#findWindow(service) ?? {
-      startMs: nowMs,
+      endMs: nowMs + (measuresFix ? FIX_WINDOW_MS : WINDOW_MS),
+      measuresFix,
       specVersion: service.specVersion,
       memory: new NodePeaks(MEMORY_STEP_BYTES),
       cpu: new NodePeaks(CPU_STEP_NANOS),
@@ -129,6 +137,10 @@ export class Estimator {
 function needsReview(stored: Estimate | undefined, used: Amounts): boolean {
   if (stored?.current === undefined || stored.beforeUpdate !== undefined) return true
   return used.memoryBytes > stored.current.memoryBytes || used.nanoCpus > stored.current.nanoCpus
+}
+
+function hadEviction(view: ReadView, service: Service, specVersion: number): boolean {
+  return [...view.tasks({ serviceId: service.id })].some((task) => task.specVersion === specVersion && wasEvicted(task))
 }
 
 const isRunning = (task: Task): boolean => isWanted(task) && stateOf(task) === TaskState.RUNNING

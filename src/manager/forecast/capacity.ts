@@ -10,9 +10,17 @@ export function computeCapacity(view: ReadView, samples: SamplesByNode): Capacit
   if (!usesEstimates(view)) return Capacity.create()
   const nodes = [...view.list('node')].filter((node) => !isLost(node))
   const balances = nodes.map((node) => computeBalance(view, node, samples))
+  const footprints = Map.groupBy(
+    balances.flatMap(({ tasks }) => [...tasks]),
+    ([task]) => task.serviceId,
+  )
   const estimates = [...view.list('service')].flatMap(({ id, spec }) => {
     const estimate = findEstimate(view, id)
-    return estimate === undefined ? [] : [[id, capEstimate(estimate, toDeclaredResources(spec?.task))] as const]
+    if (estimate === undefined) return []
+    // One node alone cannot raise the stored estimate, but its large replica counts there, and for its replacement.
+    const sizes = footprints.get(id)?.map(([, { currentMemory }]) => currentMemory) ?? []
+    const memoryBytes = sizes.reduce((left, right) => Math.max(left, right), estimate.memoryBytes)
+    return [[id, capEstimate({ ...estimate, memoryBytes }, toDeclaredResources(spec?.task))] as const]
   })
   return {
     estimates: Object.fromEntries(estimates),

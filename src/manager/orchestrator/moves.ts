@@ -7,6 +7,7 @@
 import { MountType, PublishMode, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
+import { isTimeZonePath } from '../../shared/base/harmless-mounts.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { nodeAttribute } from '../constraint/index.ts'
 import { isOnHostNetwork } from '../http-services.ts'
@@ -112,7 +113,8 @@ function isStateless(view: ReadView, service: Service, task: Task): boolean {
 /** Clients reach such a task at its node's address, or it reads files that may differ on other nodes. */
 function usesItsHost(view: ReadView, service: Service): boolean {
   const hasHostPort = service.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.HOST) === true
-  const hasBindMount = containerOf(service.spec)?.mounts.some(({ type }) => type === MountType.BIND) === true
+  const binds = containerOf(service.spec)?.mounts.filter(({ type }) => type === MountType.BIND) ?? []
+  const hasBindMount = binds.some(({ source, readOnly }) => !readOnly || !isTimeZonePath(source))
   return hasHostPort || hasBindMount || isOnHostNetwork(service, view)
 }
 

@@ -14,7 +14,6 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
-import { formatSize } from '../../shared/base/units.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import { effectiveMode } from '../service-state.ts'
 import { UNBOUND, type Binding } from '../volumes/index.ts'
@@ -456,7 +455,7 @@ function refuse(group: TaskGroup, reason: string): Refusal {
 }
 
 function refuseForMemory(taskId: string, { currentMemory }: Footprint, boundTo: string): Refusal {
-  const reason = `evicted for lack of memory: waiting for ${formatSize(currentMemory)} on a suitable node, and retrying meanwhile`
+  const reason = `evicted for lack of memory: waiting for ${Math.ceil(currentMemory / 2 ** 20)} MiB on a suitable node, and retrying meanwhile`
   return { group: taskId, taskIds: () => [taskId], reason, cause: { code: 'awaits-memory' }, boundTo }
 }
 

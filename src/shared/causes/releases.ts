@@ -66,10 +66,10 @@ const CANCELLATIONS: readonly ReleaseCause['code'][] = [
 /** Returns true if somebody has stopped the release, so that its content is not to blame. */
 export const isCancellation = ({ code }: ReleaseCause): boolean => CANCELLATIONS.includes(code)
 
-/** Returns true if the release has failed for lack of disk space, so that any other version would fail too. */
-export function blamesDisk(cause: ReleaseCause): boolean {
-  if (cause.code === 'dependency-failed' && cause.reason) return blamesDisk(cause.reason)
-  return ('task' in cause ? cause.task.cause.code : cause.code) === 'disk-full'
+/** Returns the code of the innermost cause, which may belong to a dependency or a task. */
+export function findRootCode(cause: ReleaseCause): string {
+  if (cause.code === 'dependency-failed' && cause.reason) return findRootCode(cause.reason)
+  return 'task' in cause ? cause.task.cause.code : cause.code
 }
 
 /** Returns the id of the task whose log explains the failure, or '' if there is none. */

@@ -1,12 +1,17 @@
 /** Finds failed releases, and stacks that compete for a route. */
 import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
-import { blamesDisk, findReleaseCause, formatPublicCause } from '../causes/releases.ts'
+import { findReleaseCause, findRootCode, formatPublicCause } from '../causes/releases.ts'
 import type { RouteConflict, StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 
 /** The stack runs its earlier version, so the problem only has to last until people have heard of it. */
 const REPORT_FOR_MS = 3_600_000
-const DISK_CURE = 'free space on the node or make its disk larger; "essaim system df" there shows what uses the space'
+/** By cause: what to do if the new version itself may be sound. */
+const FIXES: Readonly<Record<string, string>> = {
+  'disk-full': 'free space on the node or make its disk larger; "essaim system df" there shows what uses the space',
+  evicted:
+    'free memory. If the new version fits only without the old one, set "deploy.update_config.order: stop-first"',
+}
 
 export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusFacts): readonly ProblemFinding[] {
   // A failed change of single services does not go back, so the services have problems of their own.
@@ -22,13 +27,13 @@ export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusF
 function toFailedRelease(release: Release): ProblemFinding {
   const { id, stack, number, user, notes, meta } = release
   const cause = findReleaseCause(release)
-  const cure = cause && blamesDisk(cause) ? DISK_CURE : 'deploy a version that works'
+  const fix = (cause && FIXES[findRootCode(cause)]) ?? 'deploy a version that works'
   return createFinding('release-failed', `release/${id}`, {
     subject: { type: 'stack', id: '', name: stack, stack },
     message: `Release ${number} of ${stack}${user && ` by ${user}`} has failed`,
     detail: [cause ? formatPublicCause(cause) : release.error, ...notes].join('; '),
     causeCode: cause?.code,
-    advice: `See "essaim stack history ${stack} ${number}", and ${cure}`,
+    advice: `See "essaim stack history ${stack} ${number}", and ${fix}`,
     sinceMs: meta?.createdAtMs ?? 0,
   })
 }
@@ -51,6 +56,7 @@ const SUSPECT_FOR_MS = 30 * 60_000
 /** The problems that a new version can cause. */
 const SUSPECT_KINDS: readonly string[] = [
   'crash-loop',
+  'evicted',
   'out-of-memory',
   'replicas-missing',
   'job-failed',

@@ -46,7 +46,10 @@ function toSaturation(node: Node, strain: Strain): ProblemFinding {
     subject,
     message: `All CPUs of node ${subject.name} have been busy for ${formatPeriod(strain)}`,
     detail: `${user} the most, ${strain.amount.toFixed(1)} CPUs`,
-    advice: 'Limit the largest user with "essaim service update --limit-cpu CPUS SERVICE", or add a node',
+    advice:
+      strain.culprit === ''
+        ? 'Find these programs with "top" on the node'
+        : 'Limit the largest user with "essaim service update --limit-cpu CPUS SERVICE", or add a node',
   })
 }
 
@@ -84,10 +87,15 @@ function toProcessShortage(facts: StatusFacts, node: Node, strain: Strain): Prob
 /** Returns what to do about an evicted task, and names the culprit if that is another container. */
 export function explainEviction(facts: StatusFacts, name: string, task: Task, { reason }: TaskEviction) {
   if (reason === 'grown') return { advice: adviseLimit(name) }
+  if (reason === 'arrived')
+    return {
+      advice:
+        'If it should not need that much, look for a leak. Otherwise add a node, or free memory: "essaim top" shows what uses it',
+    }
   const strains = facts.reports.find(({ nodeId }) => nodeId === task.nodeId)?.strains
   const culprit = strains?.find(({ kind, taskId }) => kind === 'eviction' && taskId === task.id)?.culprit
   return {
-    ...(culprit && reason !== 'arrived' && { detail: `${culprit} needed the memory` }),
+    ...(culprit && { detail: `${culprit} needed the memory` }),
     advice: 'Add a node, or free memory: "essaim top" shows what uses it',
   }
 }

@@ -18,7 +18,7 @@ import { ESTIMATES_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
-import { cyclic, DAY_MS, HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
+import { cyclic, DAY_MS, HOUR_MS, leaking, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
 type Settings = Parameters<typeof PackingCluster.start>[1]
 
@@ -71,6 +71,16 @@ test('an estimate outlives an update and scaling to zero, falls after a whole da
   await cluster.store.update((view) => view.remove('service', cluster.service('web').id))
   await cluster.clock.run(1_000)
   assert.equal(cluster.view.count('estimate'), 0)
+})
+
+test('the estimate falls within minutes when an update has fixed a leak that was evicted', async () => {
+  const cluster = await start([1_000])
+  await cluster.deploy('web', leaking(80 * MIB, MINUTE_MS))
+  await cluster.clock.run(25 * MINUTE_MS)
+  assert.ok(Number(cluster.estimate('web')) > 900 * MIB)
+  await deploy(cluster, { web: 80 })
+  await cluster.clock.run(12 * MINUTE_MS)
+  assert.equal(cluster.estimate('web'), 92 * MIB)
 })
 
 test('the figures of an update that is rolled back go with it', async () => {
@@ -245,7 +255,8 @@ test("tasks that use their host's address or files stay, while another one moves
   const mounts = [{ type: MountType.BIND, source: '/etc/app', target: '/etc/app', readOnly: true }]
   await deploy(cluster, { proxy: 470 }, { endpoint: { ports } })
   await deploy(cluster, { reader: 470 }, { task: { runtime: { $case: 'container', value: { mounts } } } })
-  await deploy(cluster, { free: 20 })
+  const zone = { ...mounts[0], source: '/etc/localtime' }
+  await deploy(cluster, { free: 20 }, { task: { runtime: { $case: 'container', value: { mounts: [zone] } } } })
   await cluster.addNode(4_000 * MIB)
   await cluster.clock.run(HOUR_MS)
   assert.deepEqual(
