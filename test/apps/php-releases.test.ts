@@ -71,6 +71,7 @@ test('a syntax error behind nginx rolls back', async () => {
   const output = await deployBrokenVersion()
   assert.match(output, /after the change of guestbook_php, guestbook_nginx answered \d+ of \d+ requests with a server/)
   assert.doesNotMatch(output, /not recovered/)
+  assert.match(await run('essaim http errors guestbook'), / 500 .* POST +http:/)
   assert.match((await cluster.curl(site)) ?? '', /^v\d+$/)
 })
 
@@ -91,6 +92,15 @@ test("a drain of the database's node loses no request", async (t) => {
   await runWithoutLoss(t, `essaim node drain ${node}; essaim node update --availability active ${node}`)
 })
 
+test('a restore of the database and a rollback with data lose no request', async () => {
+  const { failures } = await withVisitors(cluster, site, () =>
+    run(`touch public/new.php; ${DEPLOY}
+      essaim stack rollback --data guestbook
+      essaim volume restore --at 1s guestbook_db`),
+  )
+  assert.deepEqual(failures, [])
+})
+
 test('a rollback that does not help names the one with data, which does', async () => {
   using _migration = project.edit(
     'public/migrate.php',
@@ -100,4 +110,12 @@ test('a rollback that does not help names the one with data, which does', async 
   const [, command] = /has not recovered.*"(essaim stack rollback --data .*)"/.exec(output) ?? assert.fail(output)
   await run(`${command!} --yes`)
   await eventually('the site', async () => /^v\d+$/.test((await cluster.curl(site)) ?? ''))
+})
+
+test('a drain names what still depends on the machine', async () => {
+  await run(`essaim api enable; essaim user add ana --role admin; essaim backup enable --to ${users.folder}/backups`)
+  assert.match(await run('essaim backup now guestbook'), /guestbook_db.*: backed up/)
+  const { stdout } = await project.try('local', 'essaim node drain --dry-run m1; essaim node drain --dry-run w1')
+  assert.match(stdout, /depends on m1:\n- visitors of guestbook_nginx .*\n- the clients of ana .*\n- backups /)
+  assert.match(stdout, /- it has restore points of guestbook_db/)
 })
