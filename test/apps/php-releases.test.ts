@@ -112,6 +112,10 @@ test('a rollback that does not help names the one with data, which does', async 
   await eventually('the site', async () => /^v\d+$/.test((await cluster.curl(site)) ?? ''))
 })
 
+test("a change of the database's driver loses no request", async (t) => {
+  await runWithoutLoss(t, 'essaim volume update --driver replicated guestbook_db')
+})
+
 test('a drain names what still depends on the machine', async () => {
   await run(`essaim api enable; essaim user add ana --role admin; essaim backup enable --to ${users.folder}/backups`)
   assert.match(await run('essaim backup now guestbook'), /guestbook_db.*: backed up/)
