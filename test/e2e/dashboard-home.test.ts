@@ -5,12 +5,14 @@ import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { eventually, TestCluster } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
-/** The route leads to a service without tasks, so its requests fail. */
+/** The route for `/reset` leads to a service without tasks, so its requests fail. */
 const toComposeFile = (host: string): string => `services:
   web:
     image: shop:1
-    expose: [80]
     labels: { traefik.http.routers.shop.rule: "Host(\`${host}\`)" }
+  accounts:
+    image: shop:1
+    labels: { traefik.http.routers.reset.rule: "Host(\`${host}\`) && PathPrefix(\`/reset\`)" }
     deploy: { replicas: 0 }
   db:
     image: shop:1
@@ -31,6 +33,7 @@ test("a stack's page shows its site, traffic, failed requests, data and logs, an
   await users.run('local', 'essaim api enable; essaim http enable; essaim stack deploy shop')
   await users.add('dev', `--role deployer --stack shop --domain ${address} --image shop`)
   await eventually('a failed request', async () => {
+    await cluster.curl(`http://${address}/`)
     await cluster.curl(`http://${address}/reset/x7Gq9Zp?key=secret`)
     return (await users.run('dev', 'essaim http errors shop')).includes('/reset/*')
   })
@@ -45,6 +48,6 @@ test("a stack's page shows its site, traffic, failed requests, data and logs, an
   await page.getByRole('dialog').getByRole('button', { name: 'Run now' }).click()
   for (const text of ['/reset/*', 'If m1 is lost', 'shop_report | report sent'])
     await page.getByText(text).first().waitFor()
-  for (const plot of ['Requests', 'Memory']) await page.locator('.plots').getByText(plot).first().waitFor()
+  for (const plot of ['Requests', 'Latency', 'Memory']) await page.locator('.plots').getByText(plot).first().waitFor()
   assert.deepEqual([...browser.faults, ...(await findViolations(page))], [])
 })

@@ -13,13 +13,14 @@ import * as ui from '../../ui/index.ts'
 import { useLogFeed } from '../logs/lines.ts'
 import { RestartDialog } from '../services/actions.tsx'
 import { Crash } from '../services/crash.tsx'
-import { formatRisk } from '../volumes/safety.ts'
+import { formatRisk, hasCurrentBackup } from '../volumes/safety.ts'
 import { useReleases } from './data.ts'
 import { Diagram } from './diagram.tsx'
 import { createGraph } from './graph.ts'
 import { Commit, linkTo } from './releases.tsx'
 
-const RECENT_REQUESTS = 10
+const RECENT_REQUESTS = 100
+const MAX_PAGES = 8
 const RECENT_LINES = 12
 
 interface StackProps {
@@ -42,10 +43,10 @@ export function Home({ stack, services, problems }: HomeProps) {
       {services.map((service) => (
         <Crash key={service.ID} service={service} />
       ))}
-      <Diagram graph={createGraph(services, volumes, problems)} />
       <UsagePlots by="stack" name={stack} onPick={(atMs) => navigate(linkToLogs(stack, atMs))} />
       {mayDeploy && <FailedRequests stack={stack} />}
       <RecentLogs stack={stack} />
+      <Diagram graph={createGraph(services, volumes, problems)} />
       <Data volumes={volumes.filter(({ Labels, InUse }) => InUse && Labels[STACK_LABEL] === stack)} />
       <Schedules services={services.filter(({ ScheduleStatus }) => ScheduleStatus)} />
     </>
@@ -79,22 +80,49 @@ function RunningRelease({ stack }: StackProps) {
   return <ui.Facts facts={facts} />
 }
 
+type FailedPage = AccessLogEntry & { readonly count: number }
+
+/** Returns the last request for each page and status, newest first. One broken page must not hide the others. */
+function groupByPage(entries: readonly AccessLogEntry[]): readonly FailedPage[] {
+  const pages = new Map<string, FailedPage>()
+  for (const entry of entries.toReversed()) {
+    const key = `${entry.Status} ${entry.Method} ${entry.URL}`
+    const page = pages.get(key) ?? { ...entry, count: 0 }
+    pages.set(key, { ...page, count: page.count + 1 })
+  }
+  return [...pages.values()]
+}
+
 function FailedRequests({ stack }: StackProps) {
   const { data, error } = useLive('GET /http/errors/{stack}', {
     params: { stack },
     query: { tail: RECENT_REQUESTS },
     everyMs: 30_000,
   })
-  const rows = data?.Entries.toReversed() ?? []
+  const rows = groupByPage(data?.Entries ?? []).slice(0, MAX_PAGES)
   const warnings = error ? [error.message] : (data?.Warnings ?? [])
   if (rows.length + warnings.length === 0) return null
-  const columns: readonly ui.Column<AccessLogEntry>[] = [
-    { title: 'When', cell: ({ Time }) => <a href={linkToLogs(stack, Date.parse(Time))}>{ui.formatTime(Time)}</a> },
-    { title: 'Request', cell: ({ Method, URL }) => <code>{`${Method} ${URL}`}</code> },
+  const columns: readonly ui.Column<FailedPage>[] = [
+    {
+      title: 'Last seen',
+      cell: ({ Time }) => (
+        <a href={linkToLogs(stack, Date.parse(Time))}>
+          <ui.Ago at={Time} />
+        </a>
+      ),
+    },
+    { title: 'Request', cell: ({ Method, URL }) => <code class="failed-page">{`${Method} ${URL}`}</code> },
     { title: 'Status', number: true, cell: ({ Status }) => Status },
+    { title: 'Count', number: true, wideOnly: true, cell: ({ count }) => count },
     { title: 'Duration', number: true, wideOnly: true, cell: ({ DurationMs }) => `${DurationMs} ms` },
   ]
-  const summary = ['each time leads to the logs of that moment', ...warnings].map(ui.formatSentence).join(' ')
+  const summary = [
+    `from the last ${RECENT_REQUESTS} that were logged`,
+    'click a time for the logs of that moment',
+    ...warnings,
+  ]
+    .map(ui.formatSentence)
+    .join(' ')
   return (
     <ui.Section title="Failed and slow requests" summary={summary}>
       <ui.Table label="Requests" columns={columns} rows={rows} rowKey={(entry) => JSON.stringify(entry)} />
@@ -104,7 +132,9 @@ function FailedRequests({ stack }: StackProps) {
 
 function RecentLogs({ stack }: StackProps) {
   const { page } = useLogFeed({ stack: [stack] }, undefined, false)
-  const lines = page.lines.slice(-RECENT_LINES).map(({ Service, Text }) => `${Service} | ${Text}`)
+  const lines = page.lines
+    .slice(-RECENT_LINES)
+    .map(({ Time, Service, Text }) => `${new Date(Time).toLocaleTimeString('en-GB')} ${Service} | ${Text}`)
   const search = (
     <a class="button" href={linkToLogs(stack)}>
       Search
@@ -120,7 +150,10 @@ function RecentLogs({ stack }: StackProps) {
 
 const VOLUME_COLUMNS: readonly ui.Column<SwarmVolume>[] = [
   { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
-  { title: 'Protection', cell: formatRisk },
+  {
+    title: 'Protection',
+    cell: (volume) => <ui.State tone={hasCurrentBackup(volume) ? 'ok' : 'warning'}>{formatRisk(volume)}</ui.State>,
+  },
   { title: 'Size', number: true, wideOnly: true, cell: ({ Size }) => Size >= 0 && ui.formatBytes(Size) },
 ]
 

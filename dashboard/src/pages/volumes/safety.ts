@@ -11,7 +11,7 @@ export type Copy = VolumeReplication['Copies'][number]
 export const concernsVolume = ({ Subject }: Problem, { ID }: SwarmVolume): boolean => Subject.ID === ID
 
 /** The manager writes `5m ago` if backups are in order, and begins with their state otherwise. */
-const hasCurrentBackup = ({ Backup }: SwarmVolume): boolean => /^\d/.test(Backup)
+export const hasCurrentBackup = ({ Backup }: SwarmVolume): boolean => /^\d/.test(Backup)
 
 const currentCopiesOf = ({ Replication, NodeID }: SwarmVolume): readonly string[] =>
   Replication?.Copies.filter((copy) => copy.Current && copy.NodeID !== NodeID).map(({ Node }) => Node) ?? []
