@@ -16,7 +16,8 @@ import { readProject, readTrees } from './reader.ts'
 import { checkOut, type RepositoryCall, type Checkout } from './repository.ts'
 
 /** They are stored for each branch. */
-const MAX_ERROR_LENGTH = 1_500
+const MAX_ERROR_LENGTH = 5_000
+const MAX_PREVIEW_ERROR_LENGTH = 1_500
 const MAX_WARNING_LENGTH = 300
 const MAX_WARNINGS = 5
 const MAX_SUBJECT_LENGTH = 100
@@ -82,15 +83,12 @@ export async function deployBranch(
     signal.throwIfAborted()
     if (!isRefusal(error, isPreview)) throw error
     const mayPass = PASSING.includes(error.class) || RETRIED_CODES.includes(error.code)
-    const lines = explain(error, branch)
-      .split('\n')
-      .map((line) => toText(line, MAX_ERROR_LENGTH, secrets))
     return {
       ...handled,
       outcome: 'refused',
       isRetried: mayPass || undefined,
       digest: '',
-      error: lines.join('\n').slice(0, MAX_ERROR_LENGTH).toWellFormed(),
+      error: formatRefusal(error, branch, isPreview ? MAX_PREVIEW_ERROR_LENGTH : MAX_ERROR_LENGTH, secrets),
     }
   }
 }
@@ -115,12 +113,20 @@ function checkOutWithRoom(parts: GitComponents, call: RepositoryCall, branch: Gi
   }, isPreview)
 }
 
+function formatRefusal(error: EssaimError, branch: GitBranch, maxLength: number, secrets: readonly string[]): string {
+  const lines = explain(error, branch).split('\n')
+  const text = lines.map((line) => toText(line, maxLength, secrets)).join('\n')
+  // A token must not accept a risk that was cut off.
+  if (error.code === 'not-confirmed' && (text.length > maxLength || error.facts['token'] === undefined))
+    return `it has too many risks to list; push its changes in smaller steps, or run "essaim stack deploy --prune ${branch.stack}" in a checkout`
+  return text.slice(0, maxLength).toWellFormed()
+}
+
 /** The advice in an error is for somebody who deploys by hand. */
 function explain({ message, code, facts }: EssaimError, { stack, confirmed }: GitBranch): string {
   if (code === 'not-confirmed') {
     const upgrade = confirmed.includes(UPGRADE_DATABASE) ? ' --upgrade-database' : ''
     const command = `essaim stack update --redeploy${upgrade} --confirm ${String(facts['token'])} ${stack}`
-    // The command comes first, because a long error is truncated.
     return [`to accept these risks, run "${command}":`, ...message.split('\n').slice(1)].join('\n')
   }
   return message.replace(/add --with-registry-auth.*/, 'add --git-registry DOMAIN')

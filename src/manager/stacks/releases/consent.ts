@@ -20,6 +20,9 @@ export interface Consent {
   readonly acceptedRisks: readonly string[]
 }
 
+/** An error travels in a header of 16 KiB, in which each byte may take three. */
+const MAX_LISTED_BYTES = 4_000
+
 const toDigest = ({ ID, Text, facts }: Risk): string => toConsentToken(ID, [JSON.stringify(facts ?? Text)])
 
 export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest, risks: readonly Risk[]): Consent {
@@ -38,7 +41,7 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
   return { missingToken: '', acceptedRisks: (view.cluster()?.featureLevel ?? 0) >= CONSENT_LEVEL ? accepted : [] }
 }
 
-/** @throws conflict `plan-changed`; failed-precondition `not-confirmed`, with the fact `token`; invalid-argument `bad-consent` */
+/** @throws conflict `plan-changed`; failed-precondition `not-confirmed`; invalid-argument `bad-consent` */
 export function requireConsent(
   { Digest, Questions, Token }: ReleasePlan,
   { planDigest, confirmed }: ReleaseRequest,
@@ -48,13 +51,19 @@ export function requireConsent(
       'plan-changed',
       'the stack has changed since the plan was made; look at the new plan, and deploy again',
     )
-  if (Token) {
-    const lines = [
-      `nothing was changed, because these risks need --confirm ${Token}:`,
-      ...Questions.map(({ Text }) => Text),
-    ]
-    throw failedPrecondition('not-confirmed', lines.join('\n'), { facts: { token: Token } })
-  }
+  if (Token) throw toRefusal(Token, Questions)
   const problem = describeInvalidConsent(confirmed)
   if (problem !== undefined) throw invalidArgument('bad-consent', `${problem}; repeat the command without it`)
+}
+
+/** The error has the fact `token` only if it lists every risk, one in each line after the first. */
+function toRefusal(token: string, questions: readonly ReleaseQuestion[]): Error {
+  const risks = questions.map(({ Text }) => Text).join('\n')
+  if (Buffer.byteLength(risks) > MAX_LISTED_BYTES)
+    return failedPrecondition('not-confirmed', 'nothing was changed, because the risks in the plan need its token')
+  return failedPrecondition(
+    'not-confirmed',
+    `nothing was changed, because these risks need --confirm ${token}:\n${risks}`,
+    { facts: { token } },
+  )
 }

@@ -138,7 +138,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   }
   const { missingToken: Token, acceptedRisks } = planConsent(view, request, draft.questions)
   const Questions = draft.questions.map(({ ID, Text }) => ({ ID, Text }))
-  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, Questions]))
+  const Digest = hash('sha256', JSON.stringify([rollbackTo, Changes, draft.questions]))
   const shown = { Digest, Changes, Warnings: [...new Set([...draft.warnings, ...draft.notes])], Questions, Token }
   return {
     number,

@@ -70,3 +70,9 @@ test('the id of a risk is an error, also if nothing is at risk', async () => {
   await assert.rejects(scene.begin({ ...toSite(['a']), confirmed }), { ...REFUSAL, message: /--confirm \w{24}/ })
   await assert.rejects(scene.begin({ ...toSite(HOSTS), confirmed }), { code: 'bad-consent' })
 })
+
+test('a refusal that cannot list all risks has no token', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(toSite(Array.from({ length: 50 }, (_, number) => `${'a'.repeat(50)}${number}`)))
+  await assert.rejects(scene.begin(toSite([])), { ...REFUSAL, message: /in the plan need its token$/, facts: {} })
+})
