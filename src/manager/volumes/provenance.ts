@@ -56,7 +56,8 @@ function excludesWorker(view: ReadView, spec: TaskSpec | undefined, { nodeId }: 
 
 /** @param nodeId the node to which the task is bound; '' if it may run on any */
 export function listUntrustedOn(view: ReadView, task: VolumeUser, nodeId: string): readonly UntrustedVolume[] {
-  if (!hasConstraints(task.spec)) return []
+  // Before that level, a consent could not be stored, so the task would wait for the end of the upgrade.
+  if (!recordsProvenance(view) || !hasConstraints(task.spec)) return []
   const bound = view.get('node', nodeId)
   const toName = (source: string): string =>
     bound ? findNameOn(view, task, source, bound) : expandFor(source, task, { nodeId, hostname: '' })

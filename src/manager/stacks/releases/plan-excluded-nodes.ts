@@ -6,7 +6,7 @@ import { describeLostReplicas } from '../../replication/groups.ts'
 import { volumeKeys, type ReadView } from '../../store/index.ts'
 import { listUntrustedVolumes } from '../../volumes/binding.ts'
 import { toUser, trackedMounts } from '../../volumes/mounts.ts'
-import { adviseOnUntrusted, formatUntrusted, recordsProvenance, withAcceptance } from '../../volumes/provenance.ts'
+import { adviseOnUntrusted, formatUntrusted, withAcceptance } from '../../volumes/provenance.ts'
 import type { UntrustedVolume } from '../../volumes/provenance.ts'
 import type { Draft } from './draft.ts'
 import { replicasOf } from './specs.ts'
@@ -40,7 +40,7 @@ function askAboutVolume(draft: Draft, serviceName: string, untrusted: UntrustedV
   const { view, stack, deployerId } = draft.writer
   const { id, name } = untrusted.volume
   const problem = formatUntrusted(untrusted, serviceName)
-  if (deployerId !== ADMIN || !recordsProvenance(view))
+  if (deployerId !== ADMIN)
     throw failedPrecondition('untrusted-volume', `${problem}; ${adviseOnUntrusted(untrusted)}`)
   draft.questions.push({
     ID: `trust-node:${name}`,
