@@ -140,7 +140,8 @@ volumes: { uploads: { external: true }, data: { name: shop_data, driver_opts: { 
 test('the name of a branch is no command, and does not take over a stack', async () => {
   scene.commit('shop', {}, `preview/$(touch\${IFS}${marker})`)
   await scene.run('docker network create -d overlay --label com.docker.stack.namespace=shop-preview-old kept')
-  assert.equal((await scene.push('shop', { 'compose.yaml': compose() }, 'preview/old')).Stack, 'shop-preview-old-2')
+  await scene.run('essaim stack contain --off shop-preview-old-2')
+  assert.equal((await scene.push('shop', { 'compose.yaml': compose() }, 'preview/old')).Stack, 'shop-preview-old-3')
   assert(!existsSync(marker))
 })
 

@@ -79,7 +79,9 @@ function chooseNames(
   others: readonly GitBranch[],
 ): Pick<GitBranch, 'stack' | 'label'> {
   const base = toHostLabel(name, previews?.pattern ?? '')
-  const stacks = [...listKnownStacks(view), ...others.map(({ stack }) => stack)]
+  // It must not inherit a `stack contain --off` either.
+  const configured = [...view.list('stackSettings')].map((settings) => settings.id)
+  const stacks = [...listKnownStacks(view), ...configured, ...others.map(({ stack }) => stack)]
   const prefixes = stacks.map((stack) => `${stack.toLowerCase()}_`)
   const hosts = listTakenHosts(view)
   for (let number = 1; ; number += 1) {
