@@ -1717,10 +1717,18 @@ export interface NodeDescription {
     | string
     | undefined;
   /** Those of its own interfaces, which other nodes close to contained stacks. Absent before feature level 8. */
-  readonly addresses?: NodeDescription_Addresses | undefined;
+  readonly addresses?:
+    | NodeDescription_Addresses
+    | undefined;
+  /** Its volumes with a device or a plugin, such as a bind of a host directory. Absent if there are none, and before feature level 9. */
+  readonly deviceVolumes?: NodeDescription_VolumeNames | undefined;
 }
 
 export interface NodeDescription_Addresses {
+  readonly values: readonly string[];
+}
+
+export interface NodeDescription_VolumeNames {
   readonly values: readonly string[];
 }
 
@@ -13632,6 +13640,7 @@ function createBaseNodeDescription(): NodeDescription {
     reservedMemoryBytes: undefined,
     userNamespaceProblem: undefined,
     addresses: undefined,
+    deviceVolumes: undefined,
   };
 }
 
@@ -13693,6 +13702,9 @@ export const NodeDescription = {
     }
     if (message.addresses !== undefined) {
       NodeDescription_Addresses.encode(message.addresses, writer.uint32(1210).fork()).ldelim();
+    }
+    if (message.deviceVolumes !== undefined) {
+      NodeDescription_VolumeNames.encode(message.deviceVolumes, writer.uint32(1362).fork()).ldelim();
     }
     return writer;
   },
@@ -13837,6 +13849,13 @@ export const NodeDescription = {
 
           message.addresses = NodeDescription_Addresses.decode(reader, reader.uint32());
           continue;
+        case 170:
+          if (tag !== 1362) {
+            break;
+          }
+
+          message.deviceVolumes = NodeDescription_VolumeNames.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13877,6 +13896,9 @@ export const NodeDescription = {
     message.userNamespaceProblem = object.userNamespaceProblem ?? undefined;
     message.addresses = (object.addresses !== undefined && object.addresses !== null)
       ? NodeDescription_Addresses.fromPartial(object.addresses)
+      : undefined;
+    message.deviceVolumes = (object.deviceVolumes !== undefined && object.deviceVolumes !== null)
+      ? NodeDescription_VolumeNames.fromPartial(object.deviceVolumes)
       : undefined;
     return message;
   },
@@ -13922,6 +13944,51 @@ export const NodeDescription_Addresses = {
   },
   fromPartial(object: DeepPartial<NodeDescription_Addresses>): NodeDescription_Addresses {
     const message = createBaseNodeDescription_Addresses() as any;
+    message.values = object.values?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseNodeDescription_VolumeNames(): NodeDescription_VolumeNames {
+  return { values: [] };
+}
+
+export const NodeDescription_VolumeNames = {
+  encode(message: NodeDescription_VolumeNames, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.values) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeDescription_VolumeNames {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeDescription_VolumeNames() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.values.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeDescription_VolumeNames>): NodeDescription_VolumeNames {
+    return NodeDescription_VolumeNames.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeDescription_VolumeNames>): NodeDescription_VolumeNames {
+    const message = createBaseNodeDescription_VolumeNames() as any;
     message.values = object.values?.map((e) => e) || [];
     return message;
   },

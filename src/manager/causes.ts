@@ -1,6 +1,6 @@
 /** Stores causes only when every manager can keep them. Until then, readers translate the texts. */
 import { StoredTaskCause, type Service, type NodeDescription } from '../../proto/gen/objects.ts'
-import { CAUSES_LEVEL, ESTIMATES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
+import { CAUSES_LEVEL, ESTIMATES_LEVEL, DEVICE_VOLUMES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
 import type { TaskCause } from '../shared/causes/tasks.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -25,7 +25,9 @@ export function withStorableCause(view: ReadView, service: Service): Service {
   return { ...service, updateStatus: { ...updateStatus, failedTaskId: undefined } }
 }
 
-export function toStorableDescription(view: ReadView, description: NodeDescription): NodeDescription {
+export function toStorableDescription(view: ReadView, reported: NodeDescription): NodeDescription {
+  if ((view.cluster()?.featureLevel ?? 0) >= DEVICE_VOLUMES_LEVEL) return reported
+  const description = { ...reported, deviceVolumes: undefined }
   if (keepsCauses(view)) return description
   return { ...description, unreachableHostnames: undefined, userNamespaceProblem: undefined, addresses: undefined }
 }

@@ -21,6 +21,8 @@ export interface NodeFactsSource {
   tls(): NodeTlsInfo | undefined
   /** Names of volumes whose data is only on this node. */
   volumes(): readonly string[]
+  /** Names of volumes with a device or a plugin. */
+  deviceVolumes(): readonly string[]
   diskNearlyFull(): boolean
   /** Returns why stacks get no user namespaces here, or ''. */
   userNamespaceProblem(): string
@@ -56,6 +58,7 @@ const ADDRESSES_LIMIT = 32
 
 export async function describeNode(source: NodeFactsSource, options: NodeFactsOptions): Promise<NodeDescription> {
   const devices = (await source.devices()).slice(0, DEVICES_LIMIT).map(({ kind, name }) => ({ kind, named: name }))
+  const deviceVolumes = source.deviceVolumes().slice(0, VOLUMES_LIMIT)
   return {
     hostname: hostname(),
     platform: { architecture: ARCHITECTURES[arch()] ?? arch(), os: platform() },
@@ -74,6 +77,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     reservedMemoryBytes: options.reservedMemoryBytes,
     tunnelKey: source.tunnelKey(),
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),
+    ...(deviceVolumes.length > 0 && { deviceVolumes: { values: deviceVolumes } }),
     diskNearlyFull: source.diskNearlyFull(),
     userNamespaceProblem: source.userNamespaceProblem(),
     httpDomains: source.httpDomains?.() ?? [],

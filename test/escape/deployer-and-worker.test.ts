@@ -92,7 +92,9 @@ test('a plain volume of the same name on another node does not open a host direc
   for (const script of ['docker exec shop_reader.1 true', run, 'essaim service update --args evil shop_reader'])
     await assertRefused('mallory', script, /--volume-add shop_host/)
   await users.run('mallory', 'essaim service scale shop_reader=0')
-  await assertRefused('mallory', run, /has a device or a plugin/)
+  await admin('essaim service update --detach --args newer shop_reader')
+  for (const script of [run, 'essaim service rollback shop_reader'])
+    await assertRefused('mallory', script, /has a device or a plugin on node m1/)
 })
 
 test("an admin who applies variables gives a deployer's template only the images that this deployer may use", async () => {

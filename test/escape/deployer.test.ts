@@ -267,7 +267,8 @@ test('a deployer cannot use the secrets, configs, networks or volumes of another
 })
 
 test("the prefix of a volume's name gives a deployer neither an admin's volume, nor the data of a later stack", async () => {
-  await admin('docker volume create -o type=none -o o=bind -o device=/etc shop_etc')
+  // With the label of an anonymous volume, the node does not report it, and must refuse the task itself.
+  await admin('docker volume create -o type=none -o o=bind -o device=/etc --label com.docker.volume.anonymous shop_etc')
   assert.match((await start('shop_thief', volume('shop_etc'))).Err ?? '', /does not belong to shop/)
   await mallory.ok('DELETE /services/shop_thief')
   assert.equal((await start('shop_trap', volume('shop_us_data'))).State, 'running')

@@ -254,6 +254,7 @@ export function describeThisNode({ configuration }: Basics, needs: DescriptionNe
       tunnelKey: () => plane.tunnelKey(),
       tls: () => nodeTlsInfo(swarm.identity()?.credentials),
       volumes: () => volumes.ownData(),
+      deviceVolumes: () => volumes.outsideData(),
       devices: async () => (await devices.list()).devices,
       diskNearlyFull: () => disk.isNearlyFull,
       userNamespaceProblem: () => engine.userNamespaceProblem(),

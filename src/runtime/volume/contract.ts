@@ -97,6 +97,8 @@ export interface VolumeService {
    * device.
    */
   ownData(): readonly string[]
+  /** Returns the names of the other named volumes: those with a device or a plugin. */
+  outsideData(): readonly string[]
   /**
    * Removes a volume.
    *

@@ -225,6 +225,14 @@ export class Volumes implements VolumeService {
       .sort()
   }
 
+  outsideData(): readonly string[] {
+    return [...this.#volumes.values()]
+      .filter(({ external, options }) => external !== undefined || options?.['device'] !== undefined)
+      .filter(({ labels }) => !Object.hasOwn(labels, ANONYMOUS_LABEL))
+      .map(({ name }) => name)
+      .sort()
+  }
+
   async remove(name: string, options: { readonly force: boolean }): Promise<void> {
     for (let tries = 0; tries < RELEASE_WAIT.tries && this.#isOnlyNeeded(name); tries += 1)
       await sleep(this.#clock, RELEASE_WAIT.pauseMs)

@@ -10,7 +10,7 @@ import { judgeLogSize, judgeVolumeCount, volumesOf } from './limits.ts'
 import { judgeLabels, judgeName } from './names.ts'
 import { judgeRoutes } from './routes.ts'
 import { withinStack } from './stack-grants.ts'
-import { containerIn, imagesIn, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
+import { containerIn, imagesIn, judgeDeviceVolumes, judgeFields, judgeNamesOnNetworks, judgeTaskSpec } from './tasks.ts'
 import { grantsOf, mayDeploy, nameOf, refusal, stackOwning, type Annotated, type Deployer } from './users.ts'
 
 /** `before` is absent for a creation, and `after` for a removal. */
@@ -122,7 +122,11 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (CONFINED_LABEL in (spec.annotations?.labels ?? {}) || !isScaling(before?.spec, spec))
     judgePlacement(deployer, spec)
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
-  if (before !== undefined && isScaling(before.spec, spec)) return
+  if (before !== undefined && isScaling(before.spec, spec)) {
+    // The exception is a volume that has got its device after a deployer chose the code.
+    if (hasDeployersCode(spec) && replicasOf(after) > replicasOf(before)) judgeDeviceVolumes(deployer, nameOf(after), spec.task)
+    return
+  }
   judgeFields(deployer, spec)
   judgeFileSize(deployer, after)
   judgeLogSize(deployer, before?.spec, spec)
@@ -145,6 +149,11 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   const unproven = imagesIn(spec.task).find((image) => !known.includes(image))
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
 }
+
+const replicasOf = ({ spec }: Service): number => spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : 0
+
+const hasDeployersCode = ({ annotations, authors }: ServiceSpec): boolean =>
+  CONFINED_LABEL in (annotations?.labels ?? {}) || (authors?.image.length ?? 0) > 0
 
 /** The leader adds this to the services of a user with `workersOnly`. */
 const OFF_MANAGERS = 'node.role != manager'

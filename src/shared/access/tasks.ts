@@ -50,6 +50,7 @@ export function judgeTaskSpec(deployer: Deployer, task: TaskSpec, service: Annot
     if (mount.type === MountType.VOLUME) judgeVolumeMount(deployer, mount, service?.name ?? '')
     else if (mount.type !== MountType.TMPFS && mount.type !== MountType.IMAGE) judgeHostMount(deployer, mount)
   }
+  judgeDeviceVolumes(deployer, service?.name ?? '', task)
   judgeRunningVolumes(deployer, service?.name ?? '', container)
   judgeFiles(deployer, container)
   for (const { target } of task.networks) requireNetwork(deployer, facts.get('network', target), target)
@@ -166,6 +167,24 @@ function isKnownVolume(deployer: Deployer, source: string, pattern: string): boo
 }
 
 /**
+ * Refuses a volume that has a device or a plugin on any node, unless it is granted. A task may reach that node later.
+ * @throws permission-denied `not-granted`
+ */
+export function judgeDeviceVolumes({ user, facts }: Deployer, serviceName: string, task: TaskSpec): void {
+  for (const { type, source } of containerIn(task)?.mounts ?? []) {
+    if (type !== MountType.VOLUME || grantsOf(user, 'Volumes').includes(source)) continue
+    const pattern = withServiceName(source, serviceName).replaceAll(HARMLESS_PLACEHOLDER, '*')
+    // Only an admin or a grant can have given the service a volume with another name.
+    if (findPrefix(grantsOf(user, 'Stacks'), pattern) === undefined) continue
+    for (const { description } of facts.list('node')) {
+      if (!description?.deviceVolumes?.values.some((name) => matches(pattern, name))) continue
+      const action = `use the volume ${source}, which has a device or a plugin on node ${description.hostname}`
+      throw refusal(user, MOUNTS, action, ['Volumes', source])
+    }
+  }
+}
+
+/**
  * Judges the volumes that a task really has. On its node, a name may mean a host directory, although it means a plain
  * volume on all others. The cluster has objects only for plain volumes, and the task has their ids.
  *
@@ -207,8 +226,10 @@ function judgeRunningVolumes(deployer: Deployer, serviceName: string, { mounts }
 }
 
 function listVolumes({ facts }: Deployer, pattern: string): readonly Volume[] {
-  const [start = '', rest] = pattern.split('*')
-  return [...facts.list('volume')].filter(({ name }) =>
-    rest === undefined ? name === start : name.startsWith(start) && !name.includes('_', start.length),
-  )
+  return [...facts.list('volume')].filter(({ name }) => matches(pattern, name))
+}
+
+function matches(pattern: string, name: string): boolean {
+  const star = pattern.indexOf('*')
+  return star === -1 ? name === pattern : name.startsWith(pattern.slice(0, star)) && !name.includes('_', star)
 }

@@ -71,6 +71,9 @@ export const BUILD_CONTEXTS_LEVEL = 8
 /** Needed to record which node has supplied a volume's data, and which replicas get no more data. An earlier build drops both. */
 export const NODE_TRUST_LEVEL = 9
 
+/** Needed to store which volumes of a node have a device or a plugin. An earlier build drops that list. */
+export const DEVICE_VOLUMES_LEVEL = 9
+
 /** Needed to ask the leader for the authors of a stack's variables. An earlier build lacks that call. */
 export const ACCESS_QUERIES_LEVEL = 9
 

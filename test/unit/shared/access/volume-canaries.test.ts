@@ -11,7 +11,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { StartRestoreRequest } from '../../../../proto/gen/backup.ts'
-import { ControlService } from '../../../../proto/gen/control.ts'
+import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import {
   NodeAvailability,
   NodeDescription,
@@ -34,7 +34,7 @@ import { writeAbsent, writeFound } from '../../../../src/manager/volumes/reports
 import { toVisible } from '../../../../src/shared/access/index.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
 import { FEATURE_LEVEL, NODE_TRUST_LEVEL } from '../../../../src/shared/base/feature-level.ts'
-import { OWNER_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { IMAGE_LABEL, OWNER_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { SimWorker } from '../../../sim/cluster-worker.ts'
 import { toRequest, type ReleaseScene, type StackSketch } from '../../../sim/release-scene.ts'
 import { Team } from './team.ts'
@@ -76,6 +76,14 @@ class World {
 
   static async start(): Promise<World> {
     return new World(await Team.start((around, nodeId) => new BtrfsWorker(around, nodeId)))
+  }
+
+  /** Until this report, only the node knows of the bind. */
+  describeBind(): Promise<void> {
+    return this.scene.write((view) => {
+      const node = view.get('node', this.binderId)!
+      view.update('node', { ...node, description: { ...node.description!, deviceVolumes: { values: ['shop_host'] } } })
+    })
   }
 
   readonly newPlantedId = (): string => `planted-${(this.#count += 1)}`
@@ -295,4 +303,29 @@ test('no task waits for a consent that an unfinished upgrade could not store', a
     view.update('cluster', { ...view.cluster()!, featureLevel: NODE_TRUST_LEVEL - 1 })
     assert.equal(bindingOf(view, task).waitsFor, undefined)
   })
+})
+
+test("a bind that only one node has counts in an admin's release, and when a deployer scales or rolls back", async () => {
+  const world = await World.start()
+  const { scene, team } = world
+  const idle = { image: 'app:mallory', labels: { [IMAGE_LABEL]: 'app:1' }, replicas: 0 }
+  const mounting = { ...idle, uploads: ['shop_host'] }
+  const mode = { mode: { $case: 'replicated', value: { replicas: 1 } } } as const
+  const scale = (name: string) => team.as('mallory', () => scene.update(name, (spec) => ({ ...spec, mode })))
+  const refusal = /shop_host, which has a device or a plugin on node/
+  await world.plant('shop_host', 'local')
+  await team.as('mallory', () => scene.deploy({ services: { early: idle, late: idle } }))
+  await scene.deploy({ services: { early: mounting, late: idle, own: { ...mounting, image: 'app:1' } } })
+  await scene.update('shop_own', (spec) => withContainer(spec, { mounts: [] }))
+  await world.describeBind()
+
+  await assert.rejects(scale('shop_early'), refusal)
+  const { Questions } = await scene.plan({ services: { late: mounting } })
+  assert.match(JSON.stringify(Questions), /mallory has chosen its image/)
+  const version = scene.service('shop_own')?.meta?.version ?? 0
+  const rollback = UpdateServiceRequest.create({ reference: 'shop_own', version, rollback: true })
+  await assert.rejects(team.as('mallory', () => scene.ask(ControlService.updateService, rollback)), refusal)
+  // As with any other privilege, a deployer may scale the code that an admin has chosen.
+  await scene.ask(ControlService.updateService, rollback)
+  await scale('shop_own')
 })
