@@ -7,6 +7,7 @@
  * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So for
  * those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a service.
  */
+import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
 import { endpointsByNetwork } from '../plan/network-endpoints.ts'
@@ -21,8 +22,7 @@ export interface NameEntry {
 }
 
 function isOpenToOthers({ confined, stack }: NameClaim, name: string): boolean {
-  const plain = name.replace(/^tasks\./, '')
-  return !confined || plain.startsWith(`${stack?.toLowerCase() ?? ''}_`) || !/[._]/.test(plain)
+  return !confined || isPublicAlias(stack ?? '', name.replace(/^tasks\./, ''))
 }
 
 /** The names on all networks of this node, for one version of the model. */

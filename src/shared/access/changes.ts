@@ -139,7 +139,7 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (changed !== undefined) throw refusal(deployer.user, 'Labels', `set, change or remove the label ${changed}`)
   judgeTaskSpec(deployer, spec.task, spec.annotations)
   judgeDump(deployer, spec)
-  judgeNamesOnNetworks(deployer, stack, spec.task, nameOf(after))
+  judgeNamesOnNetworks(deployer, stack, { task: spec.task, before: before?.spec?.task }, nameOf(after))
   judgePorts(deployer, before?.spec, spec)
   judgeAwaitedPorts(deployer, stack, before?.spec, spec)
   judgeRoutes(deployer, stack, before, after)

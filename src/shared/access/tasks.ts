@@ -82,8 +82,11 @@ export function requireNetwork({ user }: Deployer, network: Network | undefined,
   throw refusal(user, NETWORKS, `join the network ${name}`, ['Networks', name])
 }
 
-/** On a network that others use, a service may answer only to names of its stack. Otherwise it could pass for their `db`. */
-export function judgeNamesOnNetworks(deployer: Deployer, stack: string, task: TaskSpec, serviceName: string): void {
+/**
+ * On a network that others use, a service may get only names of its stack. Otherwise it could pass for their `db`. It may
+ * keep the aliases that it has there, such as a migrated `container_name`.
+ */
+export function judgeNamesOnNetworks(deployer: Deployer, stack: string, { task, before }: { readonly task: TaskSpec; readonly before: TaskSpec | undefined }, serviceName: string): void {
   const { user, facts } = deployer
   const others = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
   const hostname = containerIn(task)?.hostname ?? ''
@@ -94,7 +97,8 @@ export function judgeNamesOnNetworks(deployer: Deployer, stack: string, task: Ta
     // The stack needs its short names on its own network. Guests find those of their own stack first.
     const isFree = (name: string): boolean =>
       isOwn && name === shortName && !others.some((other) => nameOf(other).toLowerCase() === name.toLowerCase())
-    for (const alias of aliases) if (!isFree(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
+    const kept = new Set(before?.networks.find((each) => each.target === target)?.aliases)
+    for (const alias of aliases) if (!isFree(alias) && !kept.has(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
     const field = `${CONTAINER}.Hostname`
     if (hostname !== '' && !isFree(hostname))
       judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))

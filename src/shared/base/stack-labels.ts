@@ -24,5 +24,10 @@ export function ownerOf(labels: Readonly<Record<string, string>> | undefined): s
  */
 export const CONFINED_LABEL = 'essaim.http.confined'
 
+/** Returns whether other stacks resolve this name of such a service. It must not look like a domain, or a service of theirs. */
+export function isPublicAlias(stack: string, name: string): boolean {
+  return name.toLowerCase().startsWith(`${stack.toLowerCase()}_`) || !/[._]/.test(name)
+}
+
 /** The first word in the key of a volume that stands for a folder of a project: `./data/db` becomes `dir-data-db`. */
 export const FOLDER_VOLUME_WORD = 'dir'

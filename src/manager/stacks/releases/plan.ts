@@ -22,6 +22,7 @@ import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { askAboutMistakes } from './mistakes.ts'
 import { planCodePoints } from './plan-code-points.ts'
+import { listAliasWarnings } from './plan-aliases.ts'
 import { listContainmentWarnings, planDefaultContainment } from './plan-containment.ts'
 import { toDataRollbackSteps } from './plan-data-rollback.ts'
 import { planData } from './plan-data.ts'
@@ -115,6 +116,7 @@ function planStack(draft: Draft, request: ReleaseRequest, wanted: WantedStack, r
   }
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
+  draft.warnings.push(...existing.flatMap((service) => listAliasWarnings(view, service)))
   draft.warnings.push(...listContainmentWarnings(view, existing, services))
   if (rollbackTo === 0 && knowsProjects(view)) askAboutMistakes(draft, wanted, existing, request.openPorts)
   const updated = steps.flatMap(({ kind, name }) =>

@@ -1,0 +1,20 @@
+/** Warns of the names that other stacks lose when a deployer first writes an admin's service. */
+import type { Service } from '../../../../proto/gen/objects.ts'
+import { isDeployersSpec, nameOf } from '../../../shared/access/index.ts'
+import { isPublicAlias, ownerOf } from '../../../shared/base/stack-labels.ts'
+import type { ReadView } from '../../store/index.ts'
+
+/** @param view has the service after the release */
+export function listAliasWarnings(view: ReadView, before: Service): readonly string[] {
+  const spec = view.get('service', before.id)?.spec
+  if (isDeployersSpec(before.spec) || !isDeployersSpec(spec)) return []
+  const stack = ownerOf(spec?.annotations?.labels)
+  const isShared = (networkId: string): boolean =>
+    [view.get('network', networkId), ...view.servicesUsing('network', networkId)].some(
+      (object) => ownerOf(object?.spec?.annotations?.labels) !== stack,
+    )
+  return (spec?.task?.networks ?? [])
+    .filter(({ target }) => isShared(target))
+    .flatMap(({ aliases }) => aliases.filter((alias) => !isPublicAlias(stack, alias)))
+    .map((alias) => `other stacks will not resolve ${alias}, because a deployer's alias with "." or "_" works only in its stack; let them use ${nameOf(before)}`)
+}
