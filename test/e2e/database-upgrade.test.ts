@@ -4,6 +4,7 @@ import { after, before } from 'node:test'
 import { TestCluster } from '../kit/cluster.ts'
 import { DATA, GuardedStack, loadBothVersions, NEXT_VERSION } from '../kit/guarded-stack.ts'
 import { createScenario } from '../kit/replicated.ts'
+import { TestUsers } from '../kit/users.ts'
 import { taskSays } from '../kit/volumes.ts'
 
 let cluster: TestCluster
@@ -37,6 +38,19 @@ scenario('rows in the table of an extension stop the upgrade, while the old serv
   await stack.database.query("create table queue as select 'mail' as job; alter extension hstore add table queue;")
   assert.match(await stack.refuse(NEXT_VERSION, '--upgrade-database'), /would lose data of the table \w+.public.queue/)
   await stack.database.query('alter extension hstore drop table queue')
+})
+
+scenario('a deployer reads the output of that failed upgrade, and a viewer finds it in no route', async () => {
+  using users = new TestUsers(cluster, cluster.host('m1'))
+  await users.run('local', 'essaim api enable')
+  await Promise.all([users.add('ci', '--role deployer --stack shop'), users.add('guest', '--role viewer --view shop')])
+  const paths = ['/history', '/stacks/shop/releases', '/swarm/volumes', '/status', '/stacks', '/services', '/tasks', '/volumes', '/logs?stack=shop', `/events?since=1&until=${Math.floor(Date.now() / 1_000)}`]
+  const listQuotingPaths = async (user: string): Promise<readonly string[]> => {
+    const responses = await Promise.all(paths.map((path) => users.client(user).ok(`GET ${path}`)))
+    return paths.filter((_, index) => responses[index]?.text.includes('public.queue'))
+  }
+  assert.ok((await listQuotingPaths('ci')).includes('/stacks/shop/releases'))
+  assert.deepEqual(await listQuotingPaths('guest'), [])
 })
 
 scenario('--upgrade-database brings rows, roles, passwords, databases, extensions and settings along', async () => {

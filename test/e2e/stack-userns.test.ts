@@ -229,6 +229,22 @@ test('a build that unpacks a file with a high owner fails with the workaround, w
   await deploy('--no-same-owner')
 })
 
+test("a contained build keeps the ids in ACLs, for its later steps, the task and a new volume", async () => {
+  await run('tar -chf acl.tar /usr/bin/setfacl /usr/bin/getfacl $(ldd /usr/bin/setfacl | grep -o "/[^ ]*")')
+  const dockerfile = `FROM app:1 AS first
+ADD acl.tar /
+RUN mkdir -p /data/logs && /usr/bin/setfacl -m u:33:rwx,d:u:33:rwx /data/logs
+RUN mkdir /data/logs/new
+FROM first
+COPY --from=first /data /copy
+COPY --from=first /data /volume`
+  const web = { build: { context: '.', dockerfile_inline: dockerfile }, volumes: ['data:/volume'], scale: 0 }
+  users.write('acl.yaml', JSON.stringify({ services: { web }, volumes: { data: {} } }))
+  await run('essaim stack deploy -c acl.yaml acl')
+  const acls = await run('essaim stack run acl web /usr/bin/getfacl -n /data/logs/new /copy/logs /volume/logs')
+  assert.equal(acls.match(/^(default:)?user:33:rwx$/gm)?.length, 6, acls)
+})
+
 test('a task or a command that cannot create a device file fails with the workaround', async () => {
   const mknod = 'busybox mknod /dev/tun c 10 200'
   const advice = /has refused to create a device file .* "userns_mode: host"/

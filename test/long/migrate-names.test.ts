@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
+import { COMPOSE } from '../kit/docker-compose.ts'
 import { startDockerd } from '../kit/docker-hosts.ts'
 import { TestUsers } from '../kit/users.ts'
 
@@ -27,7 +28,7 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('box:1', [old])])
   users.write('compose.yaml', toCompose(1))
   await old.docker('network', 'create', 'shared')
-  await old.docker('compose', '--project-directory', users.folder, '--project-name', 'shop', 'up', '--detach')
+  await users.run('local', `DOCKER_HOST=unix://${old.socket} ${COMPOSE} --project-name shop up --detach`)
   await users.run('local', `essaim migrate --from unix://${old.socket} --yes shop
     essaim service create --name client --network shared --no-healthcheck box:1
     essaim api enable`)
