@@ -217,10 +217,10 @@ function findRestorer(view: ReadView, { deployerId }: StartRestoreRequest): Depl
 /**
  * The unreachable owner of a replicated volume may still have a lease and serve clients. Only a failover waits for it.
  *
- * @throws failed-precondition `failover-first` if a node that is ready has a copy
+ * @throws failed-precondition `failover-first` if a node that is ready and not excluded has a copy
  */
 function refuseBeforeFailover(view: ReadView, { id, name, hostname, replication }: Volume): void {
-  if (!replication?.copies.some(({ nodeId }) => isReady(view.get('node', nodeId)))) return
+  if (!replication?.copies.some(({ nodeId, excluded }) => !excluded && isReady(view.get('node', nodeId)))) return
   throw failedPrecondition(
     'failover-first',
     `node ${hostname} cannot be reached, and may still serve volume ${name}; let a copy take over first ` +

@@ -164,7 +164,7 @@ export function forecastReboot(
     if (moves) return own.length > 1 || isStartFirst(service) ? '' : `is down while it restarts on ${moves.hostname}`
     if (node.spec?.availability === NodeAvailability.PAUSE)
       return 'is down until you activate the node: a paused node starts no task'
-    if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.length))
+    if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.some(({ excluded }) => !excluded)))
       return 'is down until the node is back, or a copy of its data takes over'
     return `is down until the node is back: ${volumes.length > 0 ? 'its data is there' : 'no other node can run it'}`
   }

@@ -42,11 +42,17 @@ function handOver(record: Replication, epoch: number, ownerId: string): Replicat
     version: record.version + 1,
     epoch,
     ownerId,
-    copies: holders.sort().map((nodeId) => ({ nodeId, current: false, standbySince: 0, acknowledged: false })),
+    copies: holders.sort().map((nodeId) => toResetCopy(record, nodeId)),
     revoked: false,
     forcedNodeId: '',
     notice: '',
   }
+}
+
+/** An exclusion stays, because the owner may send data before the next review. */
+function toResetCopy({ copies }: Replication, nodeId: string): VolumeCopy {
+  const wasExcluded = copies.some((copy) => copy.nodeId === nodeId && copy.excluded)
+  return wasExcluded ? toExcludedCopy(nodeId) : { nodeId, current: false, standbySince: 0, acknowledged: false }
 }
 
 function isForced({ forcedNodeId }: Replication): boolean {
@@ -94,7 +100,7 @@ function decideAfterRecovery(group: Group, { record, owner }: Sighting, recovere
   const isProven = awaited.length === 0 && owner?.revoked === false
   if (isProven || isForced(record)) {
     // The standbys of the old record may have been dropped since.
-    const copies = record.copies.map(({ nodeId }) => ({ nodeId, current: false, standbySince: 0, acknowledged: false }))
+    const copies = record.copies.map(({ nodeId }) => toResetCopy(record, nodeId))
     // Versions rise more slowly than milliseconds, so this one is beyond any that a lost cluster has reached.
     const version = Math.max(record.version + 1, recoveredAtMs)
     const forcedNodeId = record.forcedNodeId === record.ownerId ? '' : record.forcedNodeId

@@ -6,7 +6,7 @@ import { CopyReport, OwnerReport } from '../../../../proto/gen/replication.ts'
 import type { Group, Sighting } from '../../../../src/shared/replication/group.ts'
 import { parseOptions } from '../../../../src/shared/replication/index.ts'
 import { placeCopies } from '../../../../src/shared/replication/placement.ts'
-import { decide } from '../../../../src/shared/replication/review.ts'
+import { decide, followRestore, listReceivers } from '../../../../src/shared/replication/review.ts'
 
 const RECOVERED_AT_MS = 5_000
 const GROUP: Group = {
@@ -48,4 +48,10 @@ test('a confirmed volume keeps its standby while another volume of its group wai
 test('a node that cannot store its copy is not chosen again, so another node gets one', () => {
   const copies = new Map([['b', CopyReport.create({ problem: 'its pool is full' })]])
   assert.deepEqual(placeCopies(GROUP, [{ ...sighting({}), copies }]), ['b', 'c'])
+})
+
+test('an excluded node gets no data after a restore, or after the recovery of the cluster', () => {
+  const before = sighting({ copies: [{ nodeId: 'b', excluded: true }, { nodeId: 'c' }] })
+  const records = [followRestore(before.record, 1, 'a'), ...decide(GROUP, [before], RECOVERED_AT_MS).records]
+  assert.deepEqual(records.map(listReceivers), [['c'], ['c']])
 })
