@@ -26,9 +26,12 @@ export interface Wish {
 const SHORTEST_ID_PREFIX = 8
 const GLOBAL_SLOT = 0
 
+const isNamed = (reference: string, { name, hostname }: Pick<Volume, 'name' | 'hostname'>): boolean =>
+  reference === name || reference === `${name}@${hostname}`
+
 /** @param reference NAME, NAME@NODE, or the beginning of an id */
 export function isMeant(reference: string, { id, name, hostname }: Pick<Volume, 'id' | 'name' | 'hostname'>): boolean {
-  if (reference === name || reference === `${name}@${hostname}`) return true
+  if (isNamed(reference, { name, hostname })) return true
   return reference.length >= SHORTEST_ID_PREFIX && id.startsWith(reference)
 }
 
@@ -46,10 +49,13 @@ function areReplicas(left: Volume, right: Volume): boolean {
 export function narrow(catalog: Catalog, reference: string): Catalog {
   const volumes = catalog.volumes.filter((volume) => isMeant(reference, volume))
   const existing = new Set(catalog.volumes.map(({ id }) => id))
+  // A node can give the point of any other volume an id that starts like the reference.
+  const isResolved = volumes.length > 0 || catalog.items.some(({ volume }) => isNamed(reference, volume))
+  const matches = isResolved ? isNamed : isMeant
   const belongs = ({ volume: earlier }: HistoryItem): boolean => {
     const namesakes = volumes.filter(({ name }) => name === earlier.name)
     if (existing.has(earlier.id)) return namesakes.some(({ id }) => id === earlier.id)
-    return isMeant(reference, earlier) || namesakes.some((volume) => !areReplicas(volume, earlier))
+    return matches(reference, earlier) || namesakes.some((volume) => !areReplicas(volume, earlier))
   }
   const silent = catalog.silent.filter(
     ({ nodeId }) => volumes.length === 0 || volumes.some((each) => hasOwned(nodeId, each)),
@@ -66,7 +72,21 @@ const hasOwned = (nodeId: string, volume: Volume): boolean =>
  */
 export function chooseItem(catalog: Catalog, reference: string, { id, atMs }: Wish): HistoryItem {
   const history = narrow(catalog, reference)
-  if (id !== '') return findById(history, reference, id)
+  const item = id === '' ? chooseByTime(history, reference, atMs) : findById(history, reference, id)
+  if (history.volumes.length === 0 && !isNamed(reference, item.volume)) refuseUnnamedTarget(catalog, item)
+  return item
+}
+
+/** Only its node says which name belongs to the id of a removed volume, and so which volume the restore would replace. */
+function refuseUnnamedTarget({ volumes }: Catalog, item: HistoryItem): void {
+  const { point, entry } = item
+  const targets = volumes.filter((volume) => volume.name === item.volume.name)
+  if (point === undefined || targets.every((volume) => hasOwned(point.nodeId, volume))) return
+  const { name } = item.volume
+  throw needsChoice(`node ${entry.Node} says that this is data of volume ${name}, which is on another node`, name, item)
+}
+
+function chooseByTime(history: Catalog, reference: string, atMs: number): HistoryItem {
   const [volume] = history.volumes
   // Replaced data may be the result of a mistake, or older than its time says.
   const items = history.items.filter(({ entry }) => entry.Kind !== 'replaced')

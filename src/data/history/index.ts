@@ -149,7 +149,7 @@ export async function purgeHistory(
   signal: AbortSignal,
 ): Promise<readonly VolumeHistoryEntry[]> {
   const call = { deployer: undefined, signal }
-  const removed = listPurged((await readCatalog(components, [], call)).items, reference)
+  const removed = listPurged(await readCatalog(components, [], call), reference)
   const { volumes, items, silent } = await readCatalog(
     components,
     removed.map(({ volume }) => volume.name),
@@ -160,7 +160,7 @@ export async function purgeHistory(
   const orphans = items
     .filter(({ entry }) => ['periodic', 'release', 'manual'].includes(entry.Kind))
     .filter(({ volume }) => known.every(({ id }) => id !== volume.id))
-  const purged = [...listPurged(items, reference), ...orphans]
+  const purged = [...listPurged({ volumes, items }, reference), ...orphans]
   for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
     const volumeIds = [...new Set(own.map(({ volume }) => volume.id))]
     await components.peers.call(nodeId, 'points.delete', { volumeIds }, { signal, timeoutMs: DELETE_TIMEOUT_MS })
@@ -176,7 +176,7 @@ export async function purgeHistory(
 }
 
 /** Returns the removed volume that the reference means, and its points. @throws invalid-argument `volume-ambiguous` */
-export function listPurged(items: readonly HistoryItem[], reference: string): readonly HistoryItem[] {
+export function listPurged({ volumes, items }: Omit<Catalog, 'silent'>, reference: string): readonly HistoryItem[] {
   const removed = items.filter(
     ({ entry, volume }) => entry.Kind === 'removed' && (isMeant(reference, volume) || entry.ID === reference),
   )
@@ -184,9 +184,15 @@ export function listPurged(items: readonly HistoryItem[], reference: string): re
     const choices = removed.map(({ entry }) => `${entry.ID} (${entry.Time})`).join(', ')
     throw invalidArgument('volume-ambiguous', `several volumes ${reference} were removed; purge one of: ${choices}`)
   }
-  return items
+  const [chosen] = removed
+  if (chosen === undefined) return []
+  const related = items
     .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
-    .filter(({ volume }) => removed.some((each) => each.volume.id === volume.id && each.volume.name === volume.name))
+    .filter(({ volume }) => volume.id === chosen.volume.id && volume.name === chosen.volume.name)
+  // A node can claim to have removed a volume that is elsewhere. That must delete nothing on other nodes.
+  const isLive = volumes.some(({ id, removing }) => id === chosen.volume.id && !removing)
+  const isElsewhere = isLive || related.some((item) => item !== chosen && item.entry.Kind === 'removed')
+  return isElsewhere ? related.filter(({ point }) => point?.nodeId === chosen.point?.nodeId) : related
 }
 
 /** Returns at least all that concerns these references, and all removed volumes. */

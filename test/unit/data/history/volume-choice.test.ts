@@ -22,6 +22,9 @@ const BACKUPS = toBackupItems(
   BackupRepository.create({ volume: db, backups: [{ snapshotId: '1', timeMs: 1, origin: db.origin }] }),
 )
 const invented = volume('db@c', {}, { id: 'invented', origin: { nodeIds: ['c'] } })
+const uploads = volume('shop_uploads@c', { web: [1] }, { id: 'of-uploads' })
+/** Node c offers this when a user asks for `shop_uploads`. */
+const disguised = item(2, REMOVED, { ...db, id: 'shop_uploads1' }, 'c')
 
 type Case = Partial<Catalog> & { readonly reference?: string; readonly id?: string; readonly atMs?: number }
 
@@ -53,6 +56,17 @@ const CASES: readonly (readonly [string, Case, string])[] = [
     { volumes: [invented], items: [item(2, PERIODIC, invented), ...BACKUPS] },
     'point-ambiguous',
   ],
+  [
+    'ignores a point of another volume whose id starts like the name',
+    { volumes: [db, uploads], items: [disguised, item(1, PERIODIC, uploads)], reference: 'shop_uploads' },
+    '1',
+  ],
+  [
+    "refuses an id that would replace another node's volume",
+    { items: [disguised], reference: 'shop_uploads', id: '2' },
+    'point-ambiguous',
+  ],
+  ['finds a removed volume by its id', { volumes: [], items: [disguised], reference: 'shop_uploads1' }, '2'],
   ['ignores another silent node', { items: [item(1)], silent: [node('c')] }, '1'],
   ['takes the removed predecessor of a volume', { items: [item(1, REMOVED, earlier)] }, '1'],
   [
@@ -84,8 +98,14 @@ for (const [name, { reference = 'db', id = '', atMs = 0, ...catalog }, expected]
 
 test('a purge never takes two volumes of one name', () => {
   const items = [item(3, REMOVED), item(2), item(1, REMOVED, earlier)]
-  assert.throws(() => listPurged(items, 'db'), { code: 'volume-ambiguous' })
-  assert.deepEqual(listPurged(items, '3'), items.slice(0, 2))
+  assert.throws(() => listPurged({ volumes: [], items }, 'db'), { code: 'volume-ambiguous' })
+  assert.deepEqual(listPurged({ volumes: [], items }, '3'), items.slice(0, 2))
+})
+
+test("a node cannot direct a purge at another node's data", () => {
+  const forged = item(3, REMOVED, db, 'c')
+  assert.deepEqual(listPurged({ volumes: [db], items: [forged, item(1)] }, '3'), [forged])
+  assert.deepEqual(listPurged({ volumes: [], items: [forged, item(2, REMOVED), item(1)] }, '3'), [forged])
 })
 
 test("a node cannot list a point in another node's name, nor one that would break the list", () => {
