@@ -1,6 +1,11 @@
 /** Stores causes only when every manager can keep them. Until then, readers translate the texts. */
 import { StoredTaskCause, type Service, type NodeDescription } from '../../proto/gen/objects.ts'
-import { CAUSES_LEVEL, ESTIMATES_LEVEL, DEVICE_VOLUMES_LEVEL, RESTRICTIONS_LEVEL } from '../shared/base/feature-level.ts'
+import {
+  CAUSES_LEVEL,
+  ESTIMATES_LEVEL,
+  DEVICE_VOLUMES_LEVEL,
+  RESTRICTIONS_LEVEL,
+} from '../shared/base/feature-level.ts'
 import type { TaskCause } from '../shared/causes/tasks.ts'
 import type { ReadView } from './store/contract.ts'
 

@@ -43,8 +43,19 @@ scenario('rows in the table of an extension stop the upgrade, while the old serv
 scenario('a deployer reads the output of that failed upgrade, and a viewer finds it in no route', async () => {
   using users = new TestUsers(cluster, cluster.host('m1'))
   await users.run('local', 'essaim api enable')
-  await Promise.all([users.add('ci', '--role deployer --stack shop'), users.add('guest', '--role viewer --view shop')])
-  const paths = ['/history', '/stacks/shop/releases', '/swarm/volumes', '/status', '/stacks', '/services', '/tasks', '/volumes', '/logs?stack=shop', `/events?since=1&until=${Math.floor(Date.now() / 1_000)}`]
+  await Promise.all([users.add('ci', '--role deployer --stack shop'), users.add('guest', '--role viewer --stack shop')])
+  const paths = [
+    '/history',
+    '/stacks/shop/releases',
+    '/swarm/volumes',
+    '/status',
+    '/stacks',
+    '/services',
+    '/tasks',
+    '/volumes',
+    '/logs?stack=shop',
+    `/events?since=1&until=${Math.floor(Date.now() / 1_000)}`,
+  ]
   const listQuotingPaths = async (user: string): Promise<readonly string[]> => {
     const responses = await Promise.all(paths.map((path) => users.client(user).ok(`GET ${path}`)))
     return paths.filter((_, index) => responses[index]?.text.includes('public.queue'))

@@ -229,7 +229,7 @@ test('a build that unpacks a file with a high owner fails with the workaround, w
   await deploy('--no-same-owner')
 })
 
-test("a contained build keeps the ids in ACLs, for its later steps, the task and a new volume", async () => {
+test('a contained build keeps the ids in ACLs, for its later steps, the task and a new volume', async () => {
   await run('tar -chf acl.tar /usr/bin/setfacl /usr/bin/getfacl $(ldd /usr/bin/setfacl | grep -o "/[^ ]*")')
   const dockerfile = `FROM app:1 AS first
 ADD acl.tar /

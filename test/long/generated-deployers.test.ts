@@ -3,6 +3,7 @@
  * test/unit/shared/access/*-canaries.test.ts. SEED chooses other cases.
  */
 import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { BlockList } from 'node:net'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -18,7 +19,8 @@ let worker: TestHost
 let version = 0
 
 const sample = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number): T[] => fc.sample(arbitrary, { seed, numRuns })
-const shuffle = <T>(items: readonly T[]): T[] => sample(fc.shuffledSubarray([...items], { minLength: items.length }), 1)[0]!
+const shuffle = <T>(items: readonly T[]): T[] =>
+  sample(fc.shuffledSubarray([...items], { minLength: items.length }), 1)[0]!
 
 function toCompose(keys: object, constraints = [ON_MANAGER], volume: object = {}): string {
   const deploy = { update_config: { monitor: '1ms' }, placement: { constraints } }
@@ -48,7 +50,12 @@ after(() => scene[Symbol.asyncDispose]())
 const AUTHORS = ['deployer', 'main', 'preview/x'] as const
 
 /** Releases a new build as a deployer, or by a push to a branch. Returns the error, or ''. */
-async function build(author: (typeof AUTHORS)[number], dockerfile: string, keys: object, options: object = {}): Promise<string> {
+async function build(
+  author: (typeof AUTHORS)[number],
+  dockerfile: string,
+  keys: object,
+  options: object = {},
+): Promise<string> {
   version += 1
   const files = {
     'compose.yaml': toCompose({ build: { context: 'context', ...options }, ...keys }),
@@ -78,12 +85,17 @@ test('a build reads an image only while it is granted, however it names the imag
     await scene.run('essaim user update mallory --image-add private; essaim stack grant shop --image private')
     assert.equal(await build(author, dockerfile, { scale: 0 }, options), '', `${author}: ${dockerfile}`)
     await scene.run('essaim user update mallory --image-rm private; essaim stack revoke shop --image private')
-    assert.match(await build(author, dockerfile, { scale: 0 }, options), /cannot find the image \S*private/, `${author}: ${dockerfile}`)
+    assert.match(
+      await build(author, dockerfile, { scale: 0 }, options),
+      /cannot find the image \S*private/,
+      `${author}: ${dockerfile}`,
+    )
   }
 })
 
 test("the volumes of a file, an image and the image's parent count together", async () => {
-  const toPaths = (prefix: string, length: number): string[] => Array.from({ length }, (_, index) => `/${prefix}${index}`)
+  const toPaths = (prefix: string, length: number): string[] =>
+    Array.from({ length }, (_, index) => `/${prefix}${index}`)
   const count = fc.integer({ min: 1, max: 39 })
   const cases = sample(fc.tuple(count, count, fc.constantFrom('VOLUME', 'ONBUILD VOLUME')), AUTHORS.length)
   for (const [index, [inFile, inParent, instruction]] of cases.entries()) {
@@ -91,7 +103,10 @@ test("the volumes of a file, an image and the image's parent count together", as
 ${instruction} ${toPaths('parent', inParent).join(' ')}
 FROM parent
 VOLUME ${toPaths('own', 81 - inFile - inParent).join(' ')}`
-    assert.match(await build(AUTHORS[index]!, dockerfile, { scale: 1, volumes: toPaths('file', inFile) }), /would have 81 volumes/)
+    assert.match(
+      await build(AUTHORS[index]!, dockerfile, { scale: 1, volumes: toPaths('file', inFile) }),
+      /would have 81 volumes/,
+    )
   }
 })
 
@@ -99,7 +114,8 @@ test('a worker gets the data of a replicated volume only while the constraints a
   const isOnWorker = async (file: string): Promise<boolean> =>
     (await worker.host.run(['find', worker.dataRoot, '-ignore_readdir_race', '-name', file])).trim() !== ''
   const volume = { driver: 'replicated', driver_opts: { every: '1s' } }
-  const deploy = (constraint: string) => deployAsAdmin('vault', toCompose({ image: 'base:1', volumes: ['data:/data'] }, [constraint], volume))
+  const deploy = (constraint: string) =>
+    deployAsAdmin('vault', toCompose({ image: 'base:1', volumes: ['data:/data'] }, [constraint], volume))
   const write = (file: string) => scene.run(`essaim exec vault_app.1 sh -c "echo >/data/${file}"`)
   const exclusions = {
     release: () => deploy('node.hostname!=w1'),
@@ -114,7 +130,9 @@ test('a worker gets the data of a replicated volume only while the constraints a
     await write(`before-${name}`)
     await eventually('the replica', () => isOnWorker(`before-${name}`))
     await exclude()
-    await eventually('the status', async () => (await scene.users.try('local', 'essaim status')).stdout.includes('w1: excluded'))
+    await eventually('the status', async () =>
+      (await scene.users.try('local', 'essaim status')).stdout.includes('w1: excluded'),
+    )
     // The owner learns of the exclusion with its next lease.
     await delay(2_000)
     await write(`after-${name}`)
@@ -150,7 +168,7 @@ test("an allowlist admits the same spellings of an IPv4 address as Node.js's Blo
 /** By the text with which a grant names each. */
 const LEFTOVERS = {
   'variables: TOKEN': 'essaim stack env set $STACK TOKEN=sesame',
-  'PREVIEW_KEY': 'essaim stack env set --previews $STACK PREVIEW_KEY=sesame',
+  PREVIEW_KEY: 'essaim stack env set --previews $STACK PREVIEW_KEY=sesame',
   'secrets:': 'echo sesame | docker secret create --label com.docker.stack.namespace=$STACK ${STACK}_key -',
   'configs:': 'echo sesame | docker config create --label essaim.owner=$STACK ${STACK}_file -',
   '--reach metadata': 'essaim stack grant $STACK --reach metadata',
@@ -159,7 +177,7 @@ const LEFTOVERS = {
 const GRANTS = [
   'essaim user add $STACK --role deployer --stack $STACK',
   'essaim user update mallory --stack-add $STACK',
-  'essaim user add $STACK --role viewer --view $STACK; essaim user update $STACK --role deployer --stack-add $STACK',
+  'essaim user add $STACK --role viewer --stack $STACK; essaim user update $STACK --role deployer',
 ]
 
 test('each way to grant a stack lists exactly what is left under its name', async () => {
@@ -167,13 +185,30 @@ test('each way to grant a stack lists exactly what is left under its name', asyn
   for (const [index, leftovers] of cases.entries()) {
     await scene.run([`STACK=old${index}`, ...leftovers.map(([, script]) => script)].join('\n'))
     const output = await scene.run(`exec 2>&1; STACK=old${index}; ${GRANTS[index]}`)
-    assert.deepEqual(Object.keys(LEFTOVERS).filter((text) => output.includes(text)), leftovers.map(([text]) => text), output)
+    assert.deepEqual(
+      Object.keys(LEFTOVERS).filter((text) => output.includes(text)),
+      leftovers.map(([text]) => text),
+      output,
+    )
     assert.doesNotMatch(output, /sesame/)
   }
 })
 
-test("a worker's removed volume is not restored in place of a backup", async () => {
-  const remove = (host: TestHost) => eventually('the removal', () => host.docker('volume', 'rm', 'bank_data'))
+/** Does what root on the worker can do. */
+async function inventRemovedVolume(name: string, description: object): Promise<void> {
+  await worker.docker('run', '--rm', '--volume', `${name}:/data`, 'base:1', 'sh', '-c', 'echo planted >/data/file')
+  await worker.killDaemon('SIGTERM')
+  const path = `${worker.dataRoot}/volumes/${name}/volume.json`
+  const record = JSON.parse(readFileSync(path, 'utf8')) as object
+  writeFileSync(path, JSON.stringify({ ...record, description: { name, driver: { name: 'local' }, ...description } }))
+  await worker.startDaemon()
+  await worker.docker('volume', 'rm', name)
+  await eventually('the offer', async () =>
+    /removed.*w1|w1.*removed/.test(await scene.run(`essaim volume history ${name}`)),
+  )
+}
+
+test("a worker's invented volume is restored neither in place of a backup, nor over another volume", async () => {
   const compose = toCompose({ image: 'base:1', volumes: ['data:/data'] })
   await deployAsAdmin('bank', compose)
   await scene.run(`essaim exec bank_app.1 sh -c "echo real >/data/file"
@@ -181,14 +216,18 @@ test("a worker's removed volume is not restored in place of a backup", async () 
     essaim backup now bank_data
     essaim user update mallory --stack-add bank
     essaim stack rm bank`)
-  await remove(scene.host)
-  await worker.docker('volume', 'create', '--label', 'com.docker.stack.namespace=bank', 'bank_data')
-  await worker.docker('run', '--rm', '--volume', 'bank_data:/data', 'base:1', 'sh', '-c', 'echo planted >/data/file')
-  await remove(scene.host)
+  await eventually('the removal', () => scene.run('essaim volume rm bank_data'))
+  await inventRemovedVolume('bank_data', {
+    id: 'something_else',
+    claims: [{ serviceName: 'bank_app', slots: [1] }],
+    labels: { 'com.docker.stack.namespace': 'bank' },
+  })
   const { stderr } = await scene.users.try('local', 'essaim volume restore bank_data')
-  const [, consent = assert.fail(stderr)] = /node w1 offers data .*"(essaim volume restore --point .*)"/.exec(stderr) ?? []
+  const [, consent = assert.fail(stderr)] =
+    /node w1 offers data .*"(essaim volume restore --point .*)"/.exec(stderr) ?? []
   await assert.rejects(scene.users.run('mallory', consent), /may not restore the volume bank_data from node w1/)
   await scene.users.run('mallory', 'essaim backup restore bank_data')
   await deployAsAdmin('bank', compose)
+  await assert.rejects(scene.run('essaim volume restore something'), /w1 says that this is data of volume bank_data/)
   assert.equal(await scene.run('essaim exec bank_app.1 cat /data/file'), 'real')
 })

@@ -29,11 +29,15 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
   users.write('compose.yaml', toCompose(1))
   await old.docker('network', 'create', 'shared')
   await users.run('local', `DOCKER_HOST=unix://${old.socket} ${COMPOSE} --project-name shop up --detach`)
-  await users.run('local', `essaim migrate --from unix://${old.socket} --yes shop
+  await users.run(
+    'local',
+    `essaim migrate --from unix://${old.socket} --yes shop
     essaim service create --name client --network shared --no-healthcheck box:1
-    essaim api enable`)
+    essaim api enable`,
+  )
   await users.add('ci', '--role deployer --stack shop --image box --network shared')
-  const resolve = (name: string) => eventually(name, () => m1.docker('exec', 'client.1', 'busybox', 'nslookup', '-type=a', `${name}.`))
+  const resolve = (name: string) =>
+    eventually(name, () => m1.docker('exec', 'client.1', 'busybox', 'nslookup', '-type=a', `${name}.`))
 
   users.write('compose.yaml', toCompose(2))
   await users.run('local', 'essaim stack deploy shop')

@@ -124,7 +124,8 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   // This leaves the code, the data and the privileges as they are, even if an admin has chosen them.
   if (before !== undefined && isScaling(before.spec, spec)) {
     // The exception is a volume that has got its device after a deployer chose the code.
-    if (hasDeployersCode(spec) && replicasOf(after) > replicasOf(before)) judgeDeviceVolumes(deployer, nameOf(after), spec.task)
+    if (hasDeployersCode(spec) && replicasOf(after) > replicasOf(before))
+      judgeDeviceVolumes(deployer, nameOf(after), spec.task)
     return
   }
   judgeFields(deployer, spec)
@@ -150,7 +151,8 @@ function judgeService(deployer: Deployer, stack: string, before: Service | undef
   if (unproven !== undefined) throw refusal(deployer.user, 'TaskTemplate.ContainerSpec.Image', `use ${unproven}`)
 }
 
-const replicasOf = ({ spec }: Service): number => spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : 0
+const replicasOf = ({ spec }: Service): number =>
+  spec?.mode?.mode?.$case === 'replicated' ? spec.mode.mode.value.replicas : 0
 
 const hasDeployersCode = ({ annotations, authors }: ServiceSpec): boolean =>
   CONFINED_LABEL in (annotations?.labels ?? {}) || (authors?.image.length ?? 0) > 0

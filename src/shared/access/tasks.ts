@@ -86,7 +86,12 @@ export function requireNetwork({ user }: Deployer, network: Network | undefined,
  * On a network that others use, a service may get only names of its stack. Otherwise it could pass for their `db`. It may
  * keep the aliases that it has there, such as a migrated `container_name`.
  */
-export function judgeNamesOnNetworks(deployer: Deployer, stack: string, { task, before }: { readonly task: TaskSpec; readonly before: TaskSpec | undefined }, serviceName: string): void {
+export function judgeNamesOnNetworks(
+  deployer: Deployer,
+  stack: string,
+  { task, before }: { readonly task: TaskSpec; readonly before: TaskSpec | undefined },
+  serviceName: string,
+): void {
   const { user, facts } = deployer
   const others = [...facts.list('service')].filter((service) => !mayDeploy(user, stackOwning(service)))
   const hostname = containerIn(task)?.hostname ?? ''
@@ -98,7 +103,8 @@ export function judgeNamesOnNetworks(deployer: Deployer, stack: string, { task, 
     const isFree = (name: string): boolean =>
       isOwn && name === shortName && !others.some((other) => nameOf(other).toLowerCase() === name.toLowerCase())
     const kept = new Set(before?.networks.find((each) => each.target === target)?.aliases)
-    for (const alias of aliases) if (!isFree(alias) && !kept.has(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
+    for (const alias of aliases)
+      if (!isFree(alias) && !kept.has(alias)) judgeName(deployer, stack, `${NETWORKS}[].Aliases`, alias)
     const field = `${CONTAINER}.Hostname`
     if (hostname !== '' && !isFree(hostname))
       judgeName(deployer, stack, field, toPattern(deployer, field, hostname, serviceName))

@@ -16,5 +16,8 @@ export function listAliasWarnings(view: ReadView, before: Service): readonly str
   return (spec?.task?.networks ?? [])
     .filter(({ target }) => isShared(target))
     .flatMap(({ aliases }) => aliases.filter((alias) => !isPublicAlias(stack, alias)))
-    .map((alias) => `other stacks will not resolve ${alias}, because a deployer's alias with "." or "_" works only in its stack; let them use ${nameOf(before)}`)
+    .map(
+      (alias) =>
+        `other stacks will not resolve ${alias}, because a deployer's alias with "." or "_" works only in its stack; let them use ${nameOf(before)}`,
+    )
 }

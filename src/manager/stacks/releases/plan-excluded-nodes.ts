@@ -37,11 +37,10 @@ function listUntrusted(view: ReadView, name: string, spec: ServiceSpec): Iterabl
 }
 
 function askAboutVolume(draft: Draft, serviceName: string, untrusted: UntrustedVolume): void {
-  const { view, stack, deployerId } = draft.writer
+  const { stack, deployerId } = draft.writer
   const { id, name } = untrusted.volume
   const problem = formatUntrusted(untrusted, serviceName)
-  if (deployerId !== ADMIN)
-    throw failedPrecondition('untrusted-volume', `${problem}; ${adviseOnUntrusted(untrusted)}`)
+  if (deployerId !== ADMIN) throw failedPrecondition('untrusted-volume', `${problem}; ${adviseOnUntrusted(untrusted)}`)
   draft.questions.push({
     ID: `trust-node:${name}`,
     Text: `${problem}. ${serviceName} would use these files. To start without them, run "essaim volume rm --force ${id}"`,

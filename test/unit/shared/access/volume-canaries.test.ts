@@ -324,7 +324,10 @@ test("a bind that only one node has counts in an admin's release, and when a dep
   assert.match(JSON.stringify(Questions), /mallory has chosen its image/)
   const version = scene.service('shop_own')?.meta?.version ?? 0
   const rollback = UpdateServiceRequest.create({ reference: 'shop_own', version, rollback: true })
-  await assert.rejects(team.as('mallory', () => scene.ask(ControlService.updateService, rollback)), refusal)
+  await assert.rejects(
+    team.as('mallory', () => scene.ask(ControlService.updateService, rollback)),
+    refusal,
+  )
   // As with any other privilege, a deployer may scale the code that an admin has chosen.
   await scene.ask(ControlService.updateService, rollback)
   await scale('shop_own')
