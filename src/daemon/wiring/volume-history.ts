@@ -65,7 +65,7 @@ export function createVolumeHistory({ clock }: Basics, { control, peers, swarm, 
       async purge(reference, { local, signal }) {
         const { purgeHistory, listPurged } = await load()
         if (swarm.status().manager && !local) return await purgeHistory(components, reference, signal)
-        const purged = listPurged(listOwnItems(), reference)
+        const purged = listPurged({ volumes: [], items: listOwnItems() }, reference)
         await points.purge(purged.map(({ volume }) => volume.id))
         return purged.map(({ entry }) => entry)
       },

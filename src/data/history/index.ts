@@ -190,7 +190,7 @@ export function listPurged({ volumes, items }: Omit<Catalog, 'silent'>, referenc
     .filter(({ entry }) => entry.Kind !== 'backup' && entry.Kind !== 'replaced')
     .filter(({ volume }) => volume.id === chosen.volume.id && volume.name === chosen.volume.name)
   // A node can claim to have removed a volume that is elsewhere. That must delete nothing on other nodes.
-  const isLive = volumes.some(({ id, removing }) => id === chosen.volume.id && !removing)
+  const isLive = volumes.some(({ id, nodeId }) => id === chosen.volume.id && nodeId !== chosen.point?.nodeId)
   const isElsewhere = isLive || related.some((item) => item !== chosen && item.entry.Kind === 'removed')
   return isElsewhere ? related.filter(({ point }) => point?.nodeId === chosen.point?.nodeId) : related
 }
