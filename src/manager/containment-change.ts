@@ -10,6 +10,7 @@ import { findTaskContainment } from '../shared/access/index.ts'
 import { nextSpecVersion } from './service-state.ts'
 import { listOwnedServices } from './stack-settings.ts'
 import { batch, type ReadView, type Store, type WriteView } from './store/index.ts'
+import { withChosenOrder } from './task-rules/start-first.ts'
 import { isWanted } from './task-rules/task-life.ts'
 
 /** A job must not run again, so its tasks may end as they have begun. */
@@ -61,7 +62,7 @@ function forceUpdate(view: WriteView, service: Service): void {
   const { spec } = service
   if (spec?.task === undefined) return
   const specVersion = nextSpecVersion(service, view.index)
-  view.update('service', {
+  const forced = {
     ...service,
     spec: { ...spec, task: { ...spec.task, forceUpdate: spec.task.forceUpdate + 1 } },
     specVersion,
@@ -70,5 +71,6 @@ function forceUpdate(view: WriteView, service: Service): void {
     startFirstVersion: service.startFirstVersion === service.specVersion ? specVersion : undefined,
     updateStatus: undefined,
     changedBy: undefined,
-  })
+  }
+  view.update('service', withChosenOrder(view, forced))
 }

@@ -109,6 +109,18 @@ function printStackGrants(cli: Cli, account: UserJson): number {
   return 0
 }
 
+async function changeStackGrants(
+  cli: Cli,
+  stack: string,
+  options: OptionValues,
+  verb: 'add' | 'remove',
+): Promise<UserJson> {
+  const account = await updateGrants(cli, STACK_ACCOUNT + stack, options, { [verb]: '' })
+  if (listOf(options, GRANTS.Reach.flag) !== undefined)
+    cli.stderr.write(`Tasks that this affects are now replaced, including databases; see "essaim stack ps ${stack}".\n`)
+  return account
+}
+
 export const stackGrant: CommandSpec = {
   name: 'grant',
   arguments: '<stack>',
@@ -117,7 +129,7 @@ export const stackGrant: CommandSpec = {
   async run(cli, [stack = ''], options) {
     const isChange = Object.values(options).some((value) => value !== undefined)
     const account = isChange
-      ? await updateGrants(cli, STACK_ACCOUNT + stack, options, { add: '' })
+      ? await changeStackGrants(cli, stack, options, 'add')
       : await cli.client().call('GET /users/{id}', { params: { id: STACK_ACCOUNT + stack } })
     return printStackGrants(cli, account)
   },
@@ -130,5 +142,5 @@ export const stackRevoke: CommandSpec = {
   needsFlags: true,
   options: STACK_OPTIONS,
   run: async (cli, [stack = ''], options) =>
-    printStackGrants(cli, await updateGrants(cli, STACK_ACCOUNT + stack, options, { remove: '' })),
+    printStackGrants(cli, await changeStackGrants(cli, stack, options, 'remove')),
 }

@@ -12,13 +12,17 @@ const LOG_LINES = 100
 const MAX_LINE_BYTES = 1_024
 const LOG_TIMEOUT_MS = 2_000
 
+/** Tasks do not count, because their entrypoints often switch to another user. */
+const isRootBuildStep = ({ facts }: Container): boolean =>
+  facts.temporary === true && /^(root|0)?(:|$)/.test(facts.config.User)
+
 /** Never rejects: an explanation must not hide the failure itself. */
 export async function findRestriction(context: EngineContext, container: Container): Promise<Restriction | undefined> {
   try {
     const ofNamespace =
       container.facts.userNamespace === undefined
         ? undefined
-        : translateNamespaceError(await readLastOutput(context, container))
+        : translateNamespaceError(await readLastOutput(context, container), isRootBuildStep(container))
     if (ofNamespace !== undefined) return ofNamespace
   } catch (error) {
     context.options.logger.warn({ container: container.id, error }, "cannot read a container's last output")

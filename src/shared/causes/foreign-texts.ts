@@ -111,11 +111,23 @@ export function translateStartError(message: string): 'not-found' | 'not-executa
 /** The operation and the error, as tar, coreutils, busybox, Node.js and Go print them in one line. */
 const NAMESPACE_ERRORS = [
   ['high-ids', /chown|chgrp|ownership|set(e|re|res)?[ug]id|setgroups/i, /invalid argument|EINVAL/i],
+  // Any change of a file whose owner is outside the namespace, as after ADD.
+  ['high-ids', /./, /value too large for (defined )?data type|EOVERFLOW/i],
   ['device-files', /mknod|special file|create node/i, /operation not permitted|EPERM/i],
 ] as const
 
-/** Returns what a user namespace has refused, by a program's output. The kernel keeps no record of that. */
-export function translateNamespaceError(output: string): (typeof NAMESPACE_ERRORS)[number][0] | undefined {
+/** Other users get this error for any file that is not theirs. */
+const ERROR_OF_ROOT = ['high-ids', /chown|chgrp|chmod/i, /operation not permitted|EPERM/i] as const
+
+/**
+ * Returns what a user namespace has refused, by a program's output. The kernel keeps no record of that.
+ * @param isRoot whether the program ran as root, with the default capabilities
+ */
+export function translateNamespaceError(
+  output: string,
+  isRoot: boolean,
+): (typeof NAMESPACE_ERRORS)[number][0] | undefined {
   const lines = output.split('\n')
-  return NAMESPACE_ERRORS.find(([, call, error]) => lines.some((line) => call.test(line) && error.test(line)))?.[0]
+  const known = isRoot ? [...NAMESPACE_ERRORS, ERROR_OF_ROOT] : NAMESPACE_ERRORS
+  return known.find(([, call, error]) => lines.some((line) => call.test(line) && error.test(line)))?.[0]
 }

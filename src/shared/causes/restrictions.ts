@@ -15,16 +15,16 @@ const HOST_IDS = 'an admin can give the service "userns_mode: host"'
 /** Returns a clause with the workaround. It does not claim that the refusal has caused the failure. */
 export function formatRestriction(restriction: Restriction, stack: string): string {
   const refused = `the containment of ${stack} has refused`
-  const grant = `an admin can allow it with "essaim stack grant ${stack} --reach ${restriction}"`
+  const grant = `an admin can allow it with "essaim stack grant ${stack} --reach ${restriction}", which restarts its tasks`
   switch (restriction) {
     case 'node-ports':
       return `${refused} a connection to an unpublished port of a node; ${grant}`
     case 'metadata':
       return `${refused} a connection to the cloud's metadata service; if the program needs that, ${grant}`
     case 'device-files':
-      return `${refused} to create a device file (mknod); name the device in "devices", or ${HOST_IDS}`
+      return `${refused} to create a device file (mknod); ${HOST_IDS}; outside a build, naming the device in "devices" works too`
     case 'high-ids':
-      return `${refused} a user or group id above 1048575; use "tar --no-same-owner" or a lower id, or ${HOST_IDS}`
+      return `${refused} a user or group id above 1048575; unpack archives with "tar --no-same-owner" (not with ADD), use a lower id, or ${HOST_IDS}`
   }
 }
 

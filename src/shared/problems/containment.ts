@@ -25,7 +25,7 @@ function findBlockedServices({ reports, services }: StatusFacts): readonly Probl
       return createFinding('port-blocked', `blocked/${service.id}`, {
         subject,
         message: `Service ${subject.name} tries to reach an unpublished port of a node, which the containment of ${subject.stack} refuses`,
-        advice: `If it needs a server there, an admin must run "essaim stack grant ${subject.stack} --reach node-ports"`,
+        advice: `If it needs a server there, an admin must run "essaim stack grant ${subject.stack} --reach node-ports", which restarts the stack's tasks`,
       })
     })
 }

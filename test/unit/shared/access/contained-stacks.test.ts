@@ -246,3 +246,14 @@ test("only an admin's host-gateway opens the nodes, and a deployer cannot run a 
   await team.as('mallory', () => scene.deploy(withSettings({ image: 'app:2', hosts: ['host-gateway a'] })))
   assert.deepEqual(await readRunning(scene), [CONTAINED])
 })
+
+test('a grant of --reach starts the new task of a web service before it stops the old one', async () => {
+  const { scene } = await Team.start()
+  await scene.deploy({ services: { web: { port: 8080 } } })
+  await grantReach(scene, 'node-ports')
+  for (let step = 0; step < 1_000; step += 1) {
+    await scene.run(10)
+    assert.notEqual(scene.running('shop_web').length, 0)
+  }
+  assert.deepEqual(await readRunning(scene), [{ ...CONTAINED, blocksNodePorts: false }])
+})
