@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
-import { LOCAL_VARIABLES } from '../../shared/base/consent.ts'
+import { describeInvalidConsent, LOCAL_VARIABLES } from '../../shared/base/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
@@ -229,6 +229,8 @@ export async function showPlan(cli: Cli, stack: string, request: Request): Promi
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
   cli.stderr.write(toLines(plan.Questions.map(({ Text }) => Text)))
   if (plan.Token) cli.stderr.write(`This needs --confirm ${plan.Token}\n`)
+  const problem = describeInvalidConsent(request.Confirmed ?? [])
+  if (problem !== undefined) throw invalidArgument('bad-consent', problem)
   return plan
 }
 

@@ -30,10 +30,14 @@ export function planConsent(view: ReadView, { stack, confirmed }: ReleaseRequest
   if (open.length === 0) return { missingToken: '', acceptedRisks: [] }
 
   const releases = listReleases(view, stack)
-  const lastComplete = releases.find(({ state }) => state === ReleaseState.COMPLETE)?.number ?? 0
-  const toToken = (digests: readonly string[]): string => toConsentToken(`${stack}/${lastComplete}`, digests)
+  const lastComplete = releases.find(({ state }) => state === ReleaseState.COMPLETE)
+  // The numbers begin again after a stack was removed, but the ids of its services do not recur.
+  const subject = JSON.stringify([stack, lastComplete?.number, lastComplete?.steps.map(({ serviceId }) => serviceId)])
+  const toToken = (digests: readonly string[]): string => toConsentToken(subject, digests)
   // A failed attempt may have settled some of its risks, as by taking a port. Its token still accepts the others.
-  const attempts = releases.filter(({ number }) => number > lastComplete).map(({ acceptedRisks }) => acceptedRisks)
+  const attempts = releases
+    .filter(({ number }) => number > (lastComplete?.number ?? 0))
+    .map(({ acceptedRisks }) => acceptedRisks)
   const accepted = [open, risks.map(toDigest), ...attempts].find(
     (digests) => confirmed.includes(toToken(digests)) && new Set(open).isSubsetOf(new Set(digests)),
   )

@@ -72,7 +72,11 @@ export function planCopyStep(
   if (replaced.length > 0) {
     const names = replaced.map(({ name }) => name).sort()
     const Text = `the data of ${request.to} in ${names.join(', ')} would be replaced by a copy of ${dataFrom}'s`
-    draft.questions.push({ ID: `replace-data:${request.to}`, Text })
+    draft.questions.push({
+      ID: `replace-data:${request.to}`,
+      Text,
+      facts: [dataFrom, ...replaced.map(({ id }) => id).sort()],
+    })
   }
   for (const name of listUncopied(request, plans))
     draft.warnings.push(`volume ${name} gets no copy, because ${dataFrom} has no such volume that the cluster manages`)

@@ -38,7 +38,11 @@ function askAboutFolder({ writer: { view, stack }, questions }: Draft, project: 
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
     const Text = `${stack} was deployed from the folder ${running.Folder}, and this one seems to be another project, which would replace it`
-    questions.push({ ID: 'other-project', Text })
+    questions.push({
+      ID: 'other-project',
+      Text,
+      facts: [project.Folder, ...listServices(view, stack).map(nameOf).sort()],
+    })
     return
   }
   const release = complete.find(({ commit }) => commit !== '')
