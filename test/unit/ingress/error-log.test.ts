@@ -4,7 +4,14 @@ import { test } from 'node:test'
 import { maskUrl } from '../../../src/ingress/error-log.ts'
 
 test('the paths of ordinary pages stay readable', () => {
-  for (const path of ['/', '/wp-admin/admin-ajax.php', '/api/v2/orders/1234/', '/2027/01/Hello-world'])
+  for (const path of [
+    '/',
+    '/wp-admin/admin-ajax.php',
+    '/api/v2/orders/1234/',
+    '/2027/01/Hello-world',
+    '/Account/LogIn',
+    '/trpc/post.byId',
+  ])
     assert.equal(maskUrl(`https://shop.test${path}`), `https://shop.test${path}`)
 })
 
@@ -16,6 +23,8 @@ test('tokens, codes and email addresses in a path are masked', () => {
   )
   const known = [
     '123456',
+    '4111-1111-1111-1111',
+    'kqzjxwvbnmtrplk',
     'ana@example.org',
     'ana%40example.org',
     'a;jsessionid=1',
