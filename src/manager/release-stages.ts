@@ -18,11 +18,18 @@ const isOpen = ({ state }: ReleaseStep): boolean => state === StepState.PENDING 
 export const listWatchedUpdates = (steps: readonly ReleaseStep[]): readonly ReleaseStep[] =>
   steps.filter(({ kind, watched }) => kind === StepKind.UPDATE && watched)
 
+/** Returns the removals that come before the watch. */
+export function listWatchedRemovals(steps: readonly ReleaseStep[]): readonly ReleaseStep[] {
+  const watchAt = steps.findIndex(({ kind }) => kind === StepKind.WATCH)
+  return steps.filter(({ kind }, at) => kind === StepKind.REMOVE && at < watchAt)
+}
+
 /** Returns undefined if the release has changed nothing. */
 export function findPhase({ steps, state, origin }: Release): Phase | undefined {
   if (!steps.some(({ kind, startedAtMs }) => CHANGES.includes(kind) && startedAtMs > 0)) return undefined
   const awaited = listWatchedUpdates(steps).length > 0 ? STARTS : [...STARTS, StepKind.JOB]
-  const isStarting = steps.some((step) => awaited.includes(step.kind) && isOpen(step))
+  const isStarting =
+    steps.some((step) => awaited.includes(step.kind) && isOpen(step)) || listWatchedRemovals(steps).some(isOpen)
   const hasFailed = state !== ReleaseState.RUNNING && state !== ReleaseState.COMPLETE
   if (hasFailed && origin !== ReleaseOrigin.SERVICES) return isStarting ? 'reverting' : 'reverted'
   return isStarting ? 'changing' : 'changed'

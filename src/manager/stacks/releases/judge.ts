@@ -117,7 +117,7 @@ export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boole
 }
 
 /** Returns true when this leader has observed the step and its routes for long enough. */
-export function isWatchOver(run: Run, step: ReleaseStep, service: Service): boolean {
+export function isWatchOver(run: Run, step: ReleaseStep, service: Service | undefined): boolean {
   const watchMs = chooseWatchMs(run, service)
   if (awaitsRoutes(run, step, watchMs)) return false
   // A new leader has not heard of the latest crashes and answers yet, and a silent node cannot tell of them.
@@ -125,8 +125,8 @@ export function isWatchOver(run: Run, step: ReleaseStep, service: Service): bool
   return run.nowMs - informedSinceMs >= Math.min(watchMs, WATCH_REQUESTS_MS)
 }
 
-function chooseWatchMs(run: Run, service: Service): number {
-  const monitorNs = service.spec?.update?.monitorNs
+function chooseWatchMs(run: Run, service: Service | undefined): number {
+  const monitorNs = service?.spec?.update?.monitorNs
   if (monitorNs !== undefined) return nsToMs(monitorNs)
   return listRouted(run).length > 0 ? WATCH_REQUESTS_MS : DEFAULT_MONITOR_MS
 }

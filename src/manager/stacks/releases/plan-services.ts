@@ -8,6 +8,7 @@ import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../../share
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../shared/base/built-images.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { findLinks, listNeededServices } from '../../task-rules/route-needs.ts'
 import { planBuilds, provenImages, withImages } from '../images/index.ts'
 import { hasRoutes } from '../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../task-rules/same-spec.ts'
@@ -71,6 +72,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   // A renamed service must give up its ports and its files before its successor starts.
   const first = removed.filter((old) => all.some((each) => succeeds(each, old)))
   const last = removed.filter((service) => !first.includes(service))
+  const needed = listPossibleBackends(view, existing, last)
   const needs = listNeeds(all, existing)
   for (const service of first) remove(draft, service)
   const builds = planBuilds(
@@ -90,7 +92,7 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   )
   // A job can break the routes of services that do not change, as by dropping a column.
   const isRouted = existing.some((service) => hasRoutes(service, view))
-  const needsWatch = watched.some(({ entry }) => isRouted || !runsOnce(entry.spec))
+  const needsWatch = needed.length > 0 || watched.some(({ entry }) => isRouted || !runsOnce(entry.spec))
   const entries = outcomes.map(({ entry }) => entry)
   const writes = toWriteSteps(written.map(toWrite), entries, needs)
   return {
@@ -111,11 +113,34 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
       ...withRemovals(withJointStarts(writes, [...movers.values()]), first, (step, old) =>
         all.some((each) => each.name === step.name && succeeds(each, old)),
       ),
+      ...needed.map(toRemoval),
       ...(needsWatch ? [newStep(StepKind.WATCH)] : []),
-      ...last.map((service) => newStep(StepKind.REMOVE, nameOf(service))),
+      ...last.filter((service) => !needed.includes(service)).map(toRemoval),
     ],
   }
 }
+
+/**
+ * Returns the pruned services that a remaining route may need. They are removed before the watch, which shows whether it does.
+ * Known connections are not enough: a failed release creates the service again, with another id.
+ */
+function listPossibleBackends(
+  view: ReadView,
+  existing: readonly Service[],
+  pruned: readonly Service[],
+): readonly Service[] {
+  const routed = existing.filter((service) => hasRoutes(service, view))
+  const leaving = routed.filter((service) => pruned.includes(service))
+  if (leaving.length === routed.length) return []
+  // These serve visitors until the watch has ended.
+  const serving = leaving.flatMap((service) => [service, ...listNeededServices(view, service)]).map(({ id }) => id)
+  return pruned.filter(
+    (service) =>
+      !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.listens !== false,
+  )
+}
+
+const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
 
 /** For each service whose volumes must move: all services that use these volumes. */
 type Movers = ReadonlyMap<string, readonly string[]>

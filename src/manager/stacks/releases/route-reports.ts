@@ -1,9 +1,9 @@
 /** Reads what the proxies report about the routes of a release's stack. */
-import { StepKind, type ReleaseStep, type Service } from '../../../../proto/gen/objects.ts'
+import { StepKind, type ReleaseStep, type Service, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { hasRoutes } from '../../http-services.ts'
-import { findPhase, findStage, listWatchedUpdates } from '../../release-stages.ts'
+import { findPhase, findStage, listWatchedRemovals, listWatchedUpdates } from '../../release-stages.ts'
 import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { listReleases } from './records.ts'
 import type { Run } from './run.ts'
@@ -27,13 +27,24 @@ export function memoryIn(memories: Map<string, TrafficMemory>, name: string): Tr
   return known
 }
 
-/** Returns the stack's services with routes. A new one is left out, because it has no earlier state to compare with. */
+/** Returns the stack's services with routes. A new one counts only if it takes over a route: a new site has no visitors to lose. */
 export function listRouted(run: Run): readonly Service[] {
   if (run.view.cluster()?.http?.enabled !== true) return []
   const isNew = (name: string): boolean => run.changeOf(name) !== undefined && run.creates(name)
   return run.content.services
     .flatMap(({ name }) => run.serviceOf(name) ?? [])
-    .filter((service) => hasRoutes(service, run.view) && !isNew(nameOf(service)))
+    .filter((service) => hasRoutes(service, run.view) && (!isNew(nameOf(service)) || takesOverRoute(run, service)))
+}
+
+function takesOverRoute({ content }: Run, { spec }: Service): boolean {
+  const earlier = content.services.flatMap(({ before }) => listRules(before))
+  return listRules(spec).some((rule) => earlier.includes(rule))
+}
+
+function listRules(spec: ServiceSpec | undefined): readonly string[] {
+  return Object.entries(spec?.annotations?.labels ?? {}).flatMap(([key, rule]) =>
+    /^traefik\..*\.rule$/i.test(key) ? rule : [],
+  )
 }
 
 /** Returns the reports about a service from before the release, and from its current stage. */
@@ -66,15 +77,15 @@ export function measureStageMs({ release, memory, nowMs }: Run): number {
  */
 export function findResponsibleStep(run: Run, routed: Service): ReleaseStep | undefined {
   const steps = listWatchedUpdates(run.release.steps)
-  if (steps.length < 2) return steps[0] ?? findResponsibleJob(run)
+  if (steps.length < 2) return steps[0] ?? findStepWithoutTasks(run)
   const nearestFirst = [routed, ...listNeededServices(run.view, routed)].map(nameOf)
   const needed = nearestFirst.flatMap((name) => steps.filter((step) => step.name === name))
   return needed[0] ?? steps.at(-1)
 }
 
-/** Returns the last migration, or else the last job, of a release that starts no other tasks. */
-export function findResponsibleJob(run: Run): ReleaseStep | undefined {
+/** Returns the removal or the job by which a release is verified if it starts no task of a service. */
+export function findStepWithoutTasks(run: Run): ReleaseStep | undefined {
   if (listWatchedUpdates(run.release.steps).length > 0) return undefined
   const jobs = run.release.steps.filter(({ kind }) => kind === StepKind.JOB)
-  return jobs.findLast((job) => run.isMigration(job)) ?? jobs.at(-1)
+  return listWatchedRemovals(run.release.steps).at(-1) ?? jobs.findLast((job) => run.isMigration(job)) ?? jobs.at(-1)
 }

@@ -15,7 +15,7 @@ import { notePause } from './pauses.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from './records.ts'
-import { findResponsibleJob } from './route-reports.ts'
+import { findStepWithoutTasks } from './route-reports.ts'
 import type { Run } from './run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from './step-result.ts'
 import { noteFewRequests, awaitsEvidence, judgeTraffic } from './traffic.ts'
@@ -152,8 +152,8 @@ function attempt({ name }: ReleaseStep, change: () => void): StepResult {
 export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   if (hasEnded(watch)) return CONTINUE
   if (watch.state === StepState.PENDING) run.start(watch)
-  const job = findResponsibleJob(run)
-  if (job !== undefined) return watchAfterJob(run, watch, job)
+  const responsible = findStepWithoutTasks(run)
+  if (responsible !== undefined) return watchOnlyRoutes(run, watch, responsible)
   const watched = run.release.steps.flatMap((step) => {
     const service = step.watched && step.state === StepState.DONE ? run.serviceOf(step.name) : undefined
     return service ? { step, census: observe(run.view, service) } : []
@@ -168,16 +168,12 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   return CONTINUE
 }
 
-/** A failure is that of the watch, because the job itself has completed. */
-function watchAfterJob(run: Run, watch: ReleaseStep, job: ReleaseStep): StepResult {
-  const service = run.serviceOf(job.name)
-  if (service !== undefined) {
-    const census = observe(run.view, service)
-    const cause = judgeTraffic(run, job, census)
-    if (cause !== undefined) return failed(cause)
-    if (!isWatchOver(run, job, service) || awaitsEvidence(run, job, census)) return CONTINUE
-  }
-  run.end(watch)
+/** A failure is that of the watch, because the job or the removal itself has completed. */
+function watchOnlyRoutes(run: Run, watch: ReleaseStep, step: ReleaseStep): StepResult {
+  const noTasks = { slots: [] }
+  const cause = judgeTraffic(run, step, noTasks)
+  if (cause !== undefined) return failed(cause)
+  if (isWatchOver(run, step, run.serviceOf(step.name)) && !awaitsEvidence(run, step, noTasks)) run.end(watch)
   return CONTINUE
 }
 

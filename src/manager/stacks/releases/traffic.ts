@@ -5,7 +5,7 @@ import type { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
 import { keepsCauses } from '../../causes.ts'
-import { findPhase } from '../../release-stages.ts'
+import { findPhase, listWatchedRemovals } from '../../release-stages.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
@@ -20,6 +20,8 @@ import { allowForGap, listSymptoms, sumWaits } from './waits.ts'
 const NOTABLE_WAIT_MS = 3_000
 /** After the restart of a server, each pooled connection to it may fail once. */
 const RECONNECT_MS = 3_000
+
+type Slots = Pick<TaskCensus, 'slots'>
 
 /** The requests of one service with routes. */
 interface Traffic {
@@ -37,7 +39,7 @@ function listJudgedRoutes(run: Run, step: ReleaseStep): readonly Service[] {
 }
 
 /** Returns a cause if requests are served clearly worse than before the step. Call it in every round. */
-export function judgeTraffic(run: Run, step: ReleaseStep, census: TaskCensus): ReleaseCause | undefined {
+export function judgeTraffic(run: Run, step: ReleaseStep, census: Slots): ReleaseCause | undefined {
   const newTasks = listNewTasks(step, census)
   const hasGap = newTasks.some(({ exclusive }) => exclusive)
   for (const traffic of readTraffic(run, step, census)) {
@@ -91,14 +93,16 @@ function ignoreOutage(run: Run, traffic: Traffic): void {
   run.note(`the ${what} of ${name} were not counted while a node of the stack was silent`)
 }
 
-/** Returns true until the unchanged routes in front of the step have been watched for `watchMs` after the last update. */
+/** Returns true until the unchanged routes in front of the step have been watched for `watchMs` after the last update or removal. */
 export function awaitsRoutes(run: Run, step: ReleaseStep, watchMs: number): boolean {
-  if (listJudgedRoutes(run, step).every((routed) => nameOf(routed) === step.name)) return false
+  const hasOnlyOwnRoutes = listJudgedRoutes(run, step).every((routed) => nameOf(routed) === step.name)
+  const followsRemoval = listWatchedRemovals(run.release.steps).length > 0 && listRouted(run).length > 0
+  if (hasOnlyOwnRoutes && !followsRemoval) return false
   return findPhase(run.release) !== 'changed' || measureStageMs(run) < watchMs
 }
 
 /** Returns true while waiting requests leave it open whether the new tasks work. Call it when their watch would end. */
-export function awaitsEvidence(run: Run, step: ReleaseStep, census: TaskCensus): boolean {
+export function awaitsEvidence(run: Run, step: ReleaseStep, census: Slots): boolean {
   const unclear = readTraffic(run, step, census).filter((traffic) => lacksEvidence(run, traffic))
   return unclear.length > 0
 }
@@ -126,7 +130,7 @@ function compareErrors(traffic: Traffic): TrafficFailure | undefined {
 }
 
 /** Says so if the requests were too few to judge the service by. */
-export function noteFewRequests(run: Run, step: ReleaseStep, census: TaskCensus): void {
+export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): void {
   const all = readTraffic(run, step, census)
   const own = all.filter(({ name }) => name === step.name)
   const relevant = own.length > 0 ? own : all
@@ -138,23 +142,23 @@ export function noteFewRequests(run: Run, step: ReleaseStep, census: TaskCensus)
   )
 }
 
-function listNewTasks(step: ReleaseStep, { slots }: TaskCensus): readonly Task[] {
+function listNewTasks(step: ReleaseStep, { slots }: Slots): readonly Task[] {
   return slots.flat().filter((task) => createdAtMs(task) >= step.startedAtMs)
 }
 
-function readTraffic(run: Run, step: ReleaseStep, census: TaskCensus): readonly Traffic[] {
+function readTraffic(run: Run, step: ReleaseStep, census: Slots): readonly Traffic[] {
   return listJudgedRoutes(run, step).flatMap((routed) => {
-    if (nameOf(routed) === step.name) return readOwnTraffic(run, step, census)
+    if (nameOf(routed) === step.name) return readOwnTraffic(run, step, routed, census)
     // Until then, the errors may be those of the old version, or of a planned pause.
     return findPhase(run.release) === 'changed' ? readUnchangedRoute(run, routed) : []
   })
 }
 
-function readOwnTraffic(run: Run, step: ReleaseStep, census: TaskCensus): Traffic {
+function readOwnTraffic(run: Run, step: ReleaseStep, routed: Service, census: Slots): Traffic {
   const newTasks = listNewTasks(step, census)
   const newIds = new Set(newTasks.map(({ id }) => id))
   const judgedIds = new Set(newTasks.filter((task) => !hasLostNode(run, task)).map(({ id }) => id))
-  const reports = listReports(run, census.service).filter(({ stage }) => stage === undefined)
+  const reports = listReports(run, routed).filter(({ stage }) => stage === undefined)
   const old = reports.filter(({ taskId }) => !newIds.has(taskId) && ranPreviousVersion(run, step, taskId))
   const memory = memoryIn(run.memory.traffic, step.name)
   return {

@@ -261,3 +261,32 @@ test('a release that only runs a job fails if the job breaks the site, and the j
   assert.match(Notes.join(), /has not recovered/)
   assert.equal((await deploy('app:3')).State, 'complete')
 })
+
+for (const image of ['app:1', 'app:2'])
+  test(`a pruned service comes back if the site fails without it, with ${image}`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.enableHttp()
+    await scene.deploy({ services: { web: { host: 'shop.test' }, cache: {} } })
+    let needsCache = true
+    new VisitedSite(scene, STEADY, () =>
+      needsCache && scene.running('shop_cache').length === 0 ? 'error' : 30,
+    ).start()
+    await scene.run(40_000)
+    const pruned = { services: { web: { host: 'shop.test', image } }, prune: true }
+    assert.match((await scene.deploy(pruned)).Error ?? '', /server error/)
+    assert.equal(scene.running('shop_cache').length, 1)
+    assert.match((await scene.deploy(pruned)).Error ?? '', /server error/)
+    needsCache = false
+    assert.equal((await scene.deploy(pruned)).State, 'complete')
+  })
+
+test('a new service that takes over a route is verified by its requests', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  await scene.deploy({ services: { old: { host: 'shop.test' } } })
+  const begun = await scene.begin({ services: { web: { host: 'shop.test' } }, prune: true })
+  await scene.run(3_000)
+  new VisitedSite(scene, STEADY, () => 'error').start()
+  assert.match((await scene.end(begun)).Error ?? '', /server error/)
+  assert.equal(scene.running('shop_old').length, 1)
+})
