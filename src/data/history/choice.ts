@@ -26,7 +26,7 @@ export interface Wish {
 const SHORTEST_ID_PREFIX = 8
 const GLOBAL_SLOT = 0
 
-const isNamed = (reference: string, { name, hostname }: Pick<Volume, 'name' | 'hostname'>): boolean =>
+export const isNamed = (reference: string, { name, hostname }: Pick<Volume, 'name' | 'hostname'>): boolean =>
   reference === name || reference === `${name}@${hostname}`
 
 /** @param reference NAME, NAME@NODE, or the beginning of an id */
@@ -63,7 +63,7 @@ export function narrow(catalog: Catalog, reference: string): Catalog {
   return { volumes, items: catalog.items.filter(belongs), silent }
 }
 
-const hasOwned = (nodeId: string, volume: Volume): boolean =>
+export const hasOwned = (nodeId: string, volume: Volume): boolean =>
   volume.nodeId === nodeId || volume.origin?.nodeIds.includes(nodeId) === true
 
 /**

@@ -18,7 +18,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { restoreVolumes } from '../backup/restores.ts'
-import { chooseTogether, isMeant, narrow, type Catalog } from './choice.ts'
+import { chooseTogether, hasOwned, isMeant, isNamed, narrow, type Catalog } from './choice.ts'
 import { decodePoint, toBackupItems, type HistoryItem } from './entries.ts'
 
 export interface HistoryComponents {
@@ -155,12 +155,11 @@ export async function purgeHistory(
     removed.map(({ volume }) => volume.name),
     call,
   )
-  // A volume that has come back once has another id than its earlier points.
-  const known = [...volumes, ...items.flatMap(({ entry, volume }) => (entry.Kind === 'removed' ? volume : []))]
-  const orphans = items
-    .filter(({ entry }) => ['periodic', 'release', 'manual'].includes(entry.Kind))
-    .filter(({ volume }) => known.every(({ id }) => id !== volume.id))
-  const purged = [...listPurged({ volumes, items }, reference), ...orphans]
+  const chosen = listPurged({ volumes, items }, reference)
+  const orphans = chosen
+    .filter(({ entry }) => entry.Kind === 'removed')
+    .flatMap((item) => listOrphans({ volumes, items }, reference, item))
+  const purged = [...chosen, ...orphans]
   for (const [nodeId, own] of Map.groupBy(purged, ({ point }) => point?.nodeId ?? '')) {
     const volumeIds = [...new Set(own.map(({ volume }) => volume.id))]
     await components.peers.call(nodeId, 'points.delete', { volumeIds }, { signal, timeoutMs: DELETE_TIMEOUT_MS })
@@ -193,6 +192,21 @@ export function listPurged({ volumes, items }: Omit<Catalog, 'silent'>, referenc
   const isLive = volumes.some(({ id, nodeId }) => id === chosen.volume.id && nodeId !== chosen.point?.nodeId)
   const isElsewhere = isLive || related.some((item) => item !== chosen && item.entry.Kind === 'removed')
   return isElsewhere ? related.filter(({ point }) => point?.nodeId === chosen.point?.nodeId) : related
+}
+
+/** Returns the points that a removed volume had under an earlier id. It gets a new id each time it is restored after a removal. */
+export function listOrphans(
+  { volumes, items }: Omit<Catalog, 'silent'>,
+  reference: string,
+  removed: HistoryItem,
+): readonly HistoryItem[] {
+  const known = [...volumes, ...items.flatMap(({ entry, volume }) => (entry.Kind === 'removed' ? volume : []))]
+  const orphans = items
+    .filter(({ entry }) => ['periodic', 'release', 'manual'].includes(entry.Kind))
+    .filter(({ volume }) => volume.name === removed.volume.name && known.every(({ id }) => id !== volume.id))
+  if (isNamed(reference, removed.volume)) return orphans
+  // Only the node says which name belongs to an id. So it may choose only among the volumes that it has owned.
+  return orphans.filter(({ volume }) => hasOwned(removed.point?.nodeId ?? '', volume))
 }
 
 /** Returns at least all that concerns these references, and all removed volumes. */

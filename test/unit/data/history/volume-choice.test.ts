@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { PointKind, RestorePoint, type Volume, BackupRepository } from '../../../../proto/gen/objects.ts'
 import { chooseItem, chooseTogether, type Catalog } from '../../../../src/data/history/choice.ts'
 import { decodePoint, encodePoint, toBackupItems } from '../../../../src/data/history/entries.ts'
-import { listPurged } from '../../../../src/data/history/index.ts'
+import { listOrphans, listPurged } from '../../../../src/data/history/index.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { volume } from '../../manager/volumes/world.ts'
 
@@ -106,6 +106,22 @@ test("a node cannot direct a purge at another node's data", () => {
   const forged = item(3, REMOVED, db, 'c')
   assert.deepEqual(listPurged({ volumes: [db], items: [forged, item(1)] }, '3'), [forged])
   assert.deepEqual(listPurged({ volumes: [], items: [forged, item(2, REMOVED), item(1)] }, '3'), [forged])
+})
+
+test('a purge includes the points that its volume had under an earlier id', () => {
+  const removed = item(4, REMOVED)
+  const own = item(3, PERIODIC, earlier)
+  const beforeMove = item(2, PERIODIC, { ...replica, id: 'earliest' })
+  const catalog = { volumes: [replica], items: [removed, own, beforeMove, item(1, PERIODIC, replica)] }
+  assert.deepEqual(listOrphans(catalog, 'db', removed), [own, beforeMove])
+  assert.deepEqual(listOrphans(catalog, '4', removed), [own])
+})
+
+test('a node cannot direct a purge at the orphaned points of another name', () => {
+  for (const forged of [disguised, item(2, REMOVED, uploads)]) {
+    const catalog = { volumes: [], items: [forged, item(1, PERIODIC, earlier)] }
+    for (const reference of ['shop_uploads', '2']) assert.deepEqual(listOrphans(catalog, reference, forged), [])
+  }
 })
 
 test("a node cannot list a point in another node's name, nor one that would break the list", () => {
