@@ -63,14 +63,17 @@ export function compareImages(spec: ServiceSpec | undefined, than: ServiceSpec |
 
 /**
  * Returns true if a tag names a version that the old one left open, as `8.0` does after `latest` or `8`. The old tag may
- * have stood for a newer version. PostgreSQL is exempt, because the node checks its files.
+ * have stood for a newer version. So may any tag before `lts`. PostgreSQL is exempt, because the node checks its files.
  */
 export function mayPinOlderVersion(spec: ServiceSpec, old: ServiceSpec): boolean {
   const [own = []] = parseImage(spec).versions
   const [other = []] = parseImage(old).versions
   const isPinned = own.length > other.length && compareVersions(own, other) === 'unknown'
-  return isPinned && findServiceDatabase(spec.task)?.database.kind !== 'postgres'
+  const becomesLts = isLts(spec) && !isLts(old)
+  return (isPinned || becomesLts) && findServiceDatabase(spec.task)?.database.kind !== 'postgres'
 }
+
+const isLts = (spec: ServiceSpec): boolean => /^lts($|-)/.test(parseImage(spec).pattern)
 
 /** Digits within a word, such as a commit's id, are no version. */
 const VERSION = /(?<=(?:^|[-_])(?:v|pg|ts)?)\d{1,4}(?:\.\d+)*(?=$|[-_])/g

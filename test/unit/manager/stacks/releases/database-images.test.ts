@@ -39,6 +39,10 @@ for (const [from, to, asks] of [
   ['mysql:8', 'mysql:8.0', true],
   ['mysql:8', 'mysql:9.1', false],
   ['mysql:8.0', 'mysql:latest', false],
+  ['mysql:latest', 'mysql:lts', true],
+  ['mariadb:12.0', 'mariadb:lts-noble', true],
+  ['mariadb:lts', 'mariadb:lts-noble', false],
+  ['mysql:lts', 'mysql:latest', false],
 ] as const)
   test(`a release from ${from} to ${to} ${asks ? 'needs' : 'needs no'} consent`, async () => {
     const scene = await ReleaseScene.start()
