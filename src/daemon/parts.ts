@@ -173,7 +173,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
   const backups = createBackupPart(basics, {
     ...parts,
     snapshot: (names) => replicator.snapshot(names),
-    makeRoom: (folder, bytes) => points.space.makeRoomIn(folder, bytes),
+    makeRoom: (folder, bytes, purpose) => points.space.makeRoomIn(folder, bytes, purpose),
   })
   const restorePoints = createRestorePoints(basics, parts)
   const { points } = restorePoints

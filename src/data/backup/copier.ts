@@ -57,7 +57,7 @@ async function copyTogether(components: CaptureComponents, jobs: readonly Volume
   using claims = new DisposableStack()
   const signals = jobs.map(({ signal }) => signal)
   for (const folder of folders.values()) {
-    await components.makeRoom?.(folder, bytes)
+    await components.makeRoom?.(folder, bytes, 'test copy')
     signals.push(claims.use(await claimSpace(clock, folder, { bytes, purpose: 'the copy' })).signal)
   }
   const signal = AbortSignal.any(signals)

@@ -24,7 +24,7 @@ export interface DumpComponents {
   readonly engine: ContainerEngine
   readonly images: Pick<ImageService, 'ensure'>
   /** See `CaptureComponents`. */
-  makeRoom?(folder: string, bytes: number): Promise<void>
+  makeRoom?(folder: string, bytes: number, purpose?: 'test copy'): Promise<void>
 }
 
 const ERROR_TEXT_LENGTH = 300

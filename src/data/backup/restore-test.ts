@@ -57,7 +57,7 @@ export async function testRestore(
   findSpareMemory()
   await using scratch = await components.workspace.createFolder()
   const bytes = volumes.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
-  await components.makeRoom?.(scratch.path, bytes)
+  await components.makeRoom?.(scratch.path, bytes, 'test copy')
   using space = await claimSpace(components.clock, scratch.path, { bytes, purpose: 'the test' })
   const context = { caller, signal: AbortSignal.any([signal, space.signal]) }
   const scene: Scene = { components, context, request, folders: new Map() }

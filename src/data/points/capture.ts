@@ -17,7 +17,7 @@ import { toDescription, type PointStore } from './store.ts'
 
 /** The checksums of all blocks are in memory. A larger volume gets a plain copy. */
 const MAX_INCREMENTAL_BYTES = 20e9
-/** A periodic point reads the blocks that it shares this often. */
+/** A point reads the blocks that it shares this often, unless a hotfix may be waiting for it. */
 const VERIFY_PERIOD_MS = 24 * 3_600_000
 
 interface Draft {
@@ -103,7 +103,7 @@ export class PointCapture implements AsyncDisposable {
     assert(copy instanceof PointCopy)
     const { verifiedAtMs = 0 } = base.data.point?.increment ?? {}
     const verifies =
-      terms.purpose === 'periodic point' && Math.abs(draft.verifiedAtMs - verifiedAtMs) > VERIFY_PERIOD_MS
+      terms.purpose !== 'best-effort point' && Math.abs(draft.verifiedAtMs - verifiedAtMs) > VERIFY_PERIOD_MS
     if (!verifies) draft.verifiedAtMs = verifiedAtMs
     await this.#guardSpace([copy], terms.signal, (signal) => copy.continueFrom(base.data, live, { verifies, signal }))
     return draft

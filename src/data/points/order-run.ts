@@ -55,6 +55,8 @@ export class OrderRun {
   follow(volumes: readonly OrderedVolume[]): void {
     const fresh = volumes.filter((volume) => !isFinal(volume.pointOrder.result) && this.resultOf(volume) === undefined)
     for (const volume of fresh) this.#results.set(keyOf(volume), PointResult.create())
+    const atStart = fresh.filter(({ pointOrder }) => pointOrder.goal === PointGoal.TAKE_AT_START)
+    this.#enqueue(atStart, (open) => this.#deleteIncomplete(open))
     this.take(fresh.filter(({ pointOrder }) => pointOrder.goal === PointGoal.TAKE))
     for (const volume of fresh) {
       const { goal } = volume.pointOrder
@@ -65,6 +67,7 @@ export class OrderRun {
 
   /** Takes the point of these volumes at one moment. A volume that cannot be prepared does not stop the others. */
   take(volumes: readonly OrderedVolume[]): void {
+    this.#enqueue(volumes, (open) => this.#deleteIncomplete(open))
     for (const volume of volumes) this.#enqueue([volume], () => this.#prepare(volume, PointState.WORKING))
     this.#enqueue(volumes, async (open) => {
       const declared = open.filter(isDeclared)
@@ -82,6 +85,12 @@ export class OrderRun {
         await this.#capture(declared.filter((volume) => !isFinal(this.resultOf(volume))))
       }
     })
+  }
+
+  /** A crash may have sealed only some volumes of a point. The others must not get a later moment under the same id. */
+  async #deleteIncomplete(volumes: readonly OrderedVolume[]): Promise<void> {
+    const sealed = volumes.flatMap(({ id, pointOrder }) => this.#parts.store.find(id, pointOrder.id) ?? [])
+    if (sealed.length < volumes.length) for (const { data } of sealed) await this.#components.kept.delete(data)
   }
 
   async #capture(volumes: readonly OrderedVolume[]): Promise<void> {

@@ -9,9 +9,16 @@ import { DISK_LIMITS, findLack, type Amount, type Space } from '../../shared/bas
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { ignoreErrno, resourceExhausted } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
-import { readRecord } from '../../shared/base/read-state.ts'
+import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import { formatSize } from '../../shared/base/units.ts'
-import { computeCopyLack, COPY_TERMS, isRunningOut, listSignificant, POINT_RANKS } from '../../shared/disk/plan.ts'
+import {
+  computeCopyLack,
+  COPY_TERMS,
+  isLastingShortage,
+  isRunningOut,
+  listSignificant,
+  POINT_RANKS,
+} from '../../shared/disk/plan.ts'
 import { planForCopy, planForLiveData, planForShortage } from '../../shared/disk/plan.ts'
 import type { Baseline, CopyNeed, Place, PointRank } from '../../shared/disk/plan.ts'
 import { findOverBudget, rankForDeletion } from '../../shared/disk/retention.ts'
@@ -60,6 +67,8 @@ export class PointSpace {
   readonly #measurements = new Map<string, Measurement>()
   #caches: (Expiring & { readonly bytes: Promise<number> }) | undefined
   #losses: readonly Loss[] = []
+  /** The sizes of the copies for which room was made, by directory. Each is deleted or renamed when its work ends. */
+  readonly #temporary = new Map<string, number>()
   #preempt: (() => Promise<void>) | undefined
 
   constructor(components: PointComponents, store: PointStore) {
@@ -75,6 +84,7 @@ export class PointSpace {
 
   /** Call this every few seconds. */
   async enforce(signal: AbortSignal): Promise<void> {
+    for (const folder of this.#temporary.keys()) if (!pathExists(folder)) this.#temporary.delete(folder)
     if (this.#store.list().length === 0) {
       this.#baselines.clear()
       return
@@ -86,7 +96,7 @@ export class PointSpace {
 
   async #endShortage(place: Place): Promise<void> {
     const { evictions } = this.#components
-    if (findLack(evictions.measure(place), DISK_LIMITS.short) === undefined) return
+    if (!isLastingShortage(evictions.measure(place), sum([...this.#temporary.values()]))) return
     if ((await this.#listEvictable(place, 'restore-points')).length === 0) return
     // The disk may be what keeps the pool from growing.
     if (place === 'pool') await evictions.apply(planForShortage('disk', 'old-logs'))
@@ -124,10 +134,12 @@ export class PointSpace {
   async makeRoomIn(
     folder: string,
     bytes: number,
-    purpose: 'restore or backup' | 'move' = 'restore or backup',
+    purpose: 'restore or backup' | 'move' | 'test copy' = 'restore or backup',
   ): Promise<void> {
     const { snapshots, makeRoom } = this.#components
-    await this.#makeRoom({ purpose, place: snapshots.isInPool(folder) ? 'pool' : 'disk', bytes })
+    const place = snapshots.isInPool(folder) ? 'pool' : 'disk'
+    if (place === 'disk') this.#temporary.set(folder, bytes)
+    await this.#makeRoom({ purpose, place, bytes })
     await makeRoom(folder, bytes)
   }
 
@@ -262,7 +274,7 @@ export class PointSpace {
 
   /** Returns the points of these ranks that are not in use, in the order of their eviction. */
   #listRanked(place: Place, ranks: readonly PointRank[]): readonly StoredPoint[] {
-    const ranked = rankForDeletion(this.#store.list())
+    const ranked = rankForDeletion(this.#store.list(), readDate(this.#components.clock).earliestMs)
     return ranks
       .flatMap((rank) => ranked[rank])
       .filter((point) => placeOf(point.data.driver) === place && !this.#store.isInUse(point))

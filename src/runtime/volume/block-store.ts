@@ -27,6 +27,10 @@ const closeOnPool = promisify(close)
 
 export interface BlockFile {
   readonly size: number
+  /** That of the source. It also reveals a write while the clock was behind for a moment. */
+  readonly ctimeMs: number
+  /** Otherwise a restore writes its zeros, because a database may have reserved them for its log. */
+  readonly isSparse: boolean
   readonly checksums: readonly string[]
 }
 

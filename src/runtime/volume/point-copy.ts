@@ -18,11 +18,12 @@ import { hasSameFiles, type PassOptions } from './rsync.ts'
 
 export class PointCopy extends FolderCopy {
   #blocks = new BlockStore(this.target)
+  #rereadsAll = false
 
   /**
    * Starts from an earlier point instead of an empty directory. Does nothing if its index is corrupt.
    *
-   * @param options.verifies reads all its blocks. Otherwise a corrupt one would be passed on forever
+   * @param options.verifies reads all its blocks, and all large files. Otherwise a corrupt or stale block would be passed on forever
    */
   async continueFrom(
     base: KeptData,
@@ -33,6 +34,7 @@ export class PointCopy extends FolderCopy {
     const increment = base.point?.increment
     if (blocks === undefined || increment === undefined) return
     this.#blocks = blocks
+    this.#rereadsAll = verifies
     await blocks.create()
     await linkPoint(dirname(base.path), dirname(this.target), signal)
     await blocks.dropBroken(verifies, signal)
@@ -45,24 +47,28 @@ export class PointCopy extends FolderCopy {
     await this.#blocks.create()
     const mark = await super.pass(options, (entry) => this.#plan(entry, files))
     this.#blocks.files = files
+    this.#rereadsAll = false
     if (options.live) await this.#blocks.prune()
     return mark
   }
 
   #plan({ path, stats, isChanged }: ScannedEntry, files: Map<string, BlockFile>): ReturnType<PlanFile> {
+    // If this was a large file, rsync replaces its hole, because the size differs.
     if (stats.size < BLOCK_BYTES && !isChanged) return 'keep'
     const fileId = toFileId(path)
     const known = this.#blocks.files.get(fileId)
-    if (known !== undefined && !isChanged) {
+    if (known?.ctimeMs === stats.ctimeMs && !isChanged && !this.#rereadsAll) {
       files.set(fileId, known)
       return 'keep'
     }
-    if (!isCopiedInBlocks(stats)) return isChanged || this.#blocks.dropped.has(fileId) ? 'remove' : 'keep'
+    const hasHole = known !== undefined || this.#blocks.dropped.has(fileId)
+    if (!isCopiedInBlocks(stats)) return isChanged || hasHole ? 'remove' : 'keep'
     return async (copy, size, readSource) => {
       await truncateFile(copy, 0)
       await truncateFile(copy, size)
       const write = (index: number, bytes: Buffer): Promise<void> => this.#blocks.write(fileId, index, bytes)
-      files.set(fileId, { size, checksums: await compareBlocks(this.#blocks, fileId, readSource, write) })
+      const checksums = await compareBlocks(this.#blocks, fileId, readSource, write)
+      files.set(fileId, { size, ctimeMs: stats.ctimeMs, isSparse: allocatedBytes(stats) < size, checksums })
     }
   }
 
@@ -161,9 +167,11 @@ export async function copyKeptData(data: KeptData, target: string, clock: Clock,
       await truncateFile(copy, size)
       for (let index = 0; index * BLOCK_BYTES < size; index += 1) {
         signal.throwIfAborted()
-        if (file.checksums[index] === ZEROS) continue
+        const isZeros = file.checksums[index] === ZEROS
+        if (isZeros && file.isSparse) continue
         const bytes = buffer.subarray(0, size - index * BLOCK_BYTES)
-        if (!(await blocks.read(fileId, index, bytes))) throw corrupt(data)
+        if (isZeros) bytes.fill(0)
+        else if (!(await blocks.read(fileId, index, bytes))) throw corrupt(data)
         await writeFully(copy, bytes, index * BLOCK_BYTES)
       }
       missing.delete(fileId)

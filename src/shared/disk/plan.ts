@@ -126,6 +126,8 @@ export const COPY_TERMS = {
   'restore point': { limit: DISK_LIMITS.short, last: 'last-best-effort-points' },
   // A user waits for a restore, so it may fill the disk further than a precaution may.
   'restore or backup': { limit: DISK_LIMITS.copies, last: 'restore-points' },
+  // For a preview, a staging stack, or the test of a backup.
+  'test copy': { limit: DISK_LIMITS.copies, last: 'old-periodic-points' },
   move: { limit: DISK_LIMITS.moves, last: 'restore-points' },
 } as const satisfies Record<string, { limit: SpaceLimit; last: PointRank }>
 
@@ -145,6 +147,12 @@ export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, la
   const allowed = deletableUpTo(last).filter((kind) => purpose !== 'periodic point' || kind === 'old-periodic-points')
   const kinds = computeCopyLack(need, space) <= spareBytes ? allowed : whenTooLarge
   return { reason: `a ${purpose} needs space`, place, kinds, ...untilFits(bytes, COPY_TERMS[purpose].limit) }
+}
+
+/** A backup, or a look into old data, must not evict restore points only because its copy makes space short for a while. */
+export function isLastingShortage(space: Space, temporaryBytes: number): boolean {
+  const afterwards = { ...space, freeBytes: space.freeBytes + temporaryBytes }
+  return (findLack(space, DISK_LIMITS.copies) ?? findLack(afterwards, DISK_LIMITS.short)) !== undefined
 }
 
 /** Ends a shortage that no work of the node has asked for. @param last the last kind that may be evicted */

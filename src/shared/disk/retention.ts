@@ -114,7 +114,10 @@ function coversStep(fromMs: number, untilMs: number, nowMs: number): boolean {
  *
  * @param points the oldest first
  */
-export function rankForDeletion<Point extends Retained>(points: readonly Point[]): Record<PointRank, readonly Point[]> {
+export function rankForDeletion<Point extends Retained>(
+  points: readonly Point[],
+  nowMs = Infinity,
+): Record<PointRank, readonly Point[]> {
   const ofKind = (wanted: PointKind): readonly Point[] => points.filter(({ kind }) => kind === wanted)
   const laterReleases = countLaterReleases(points)
   const ofReleases = (wanted: { isBestEffort: boolean; isLast: boolean }): readonly Point[] =>
@@ -122,10 +125,18 @@ export function rankForDeletion<Point extends Retained>(points: readonly Point[]
       .filter(({ isBestEffort }) => isBestEffort === wanted.isBestEffort)
       .filter((point) => (laterReleases.get(point) === 0) === wanted.isLast)
   const periodic = ofKind(PointKind.PERIODIC)
-  const newest = new Set(new Map(periodic.map((point) => [point.volume.id, point])).values())
+  // After a mistake, the newest point is the useless one.
+  const old = new Set(
+    withLater(periodic).flatMap(({ point, later }) =>
+      later[0] && later[0].timeMs <= nowMs - BUDGET_AGE_MS ? point : [],
+    ),
+  )
   return {
-    'old-periodic-points': periodic.filter((point) => !newest.has(point)),
-    'best-effort-points': [...newest, ...ofReleases({ isBestEffort: true, isLast: false })],
+    'old-periodic-points': periodic.filter((point) => old.has(point)),
+    'best-effort-points': [
+      ...periodic.filter((point) => !old.has(point)),
+      ...ofReleases({ isBestEffort: true, isLast: false }),
+    ],
     'restore-points': ofReleases({ isBestEffort: false, isLast: false }),
     'last-best-effort-points': ofReleases({ isBestEffort: true, isLast: true }),
     'protected-points': [

@@ -108,6 +108,15 @@ test('a point adds only the changed block and the new file, although their direc
   assert.ok(added!.bytes < 200_000, `${added!.bytes} bytes`)
 })
 
+test('a point has the writes that were made while the clock was behind', async () => {
+  const source = createFolder()
+  await sh(source, 'head -c 2M /dev/urandom > db; echo old > small')
+  const first = await takePoint(source)
+  Object.assign(first.point!.increment!.mark, { wallMs: Date.now() + 3_600_000 })
+  await sh(source, 'printf row 1<> db; echo new > small')
+  assert.equal(await describeRestored(await takePoint(source, first)), await sh(source, DESCRIBE))
+})
+
 for (const [damage, script] of Object.entries({
   'a corrupt block': 'printf rot 1<> blocks/*.3',
   'a missing block': 'rm blocks/*.3',

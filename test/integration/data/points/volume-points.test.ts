@@ -388,6 +388,27 @@ test('a best-effort point shares the pause of a declared one, and is left out if
   )
 })
 
+test('the volumes of a point get one moment, although a crash has sealed only one of them', async () => {
+  for (const name of ['db', 'log']) await create(name, name)
+  await order(1, PointGoal.TAKE)
+  await restart()
+  const [db, log] = await Promise.all([order(1, PointGoal.TAKE), order(1, PointGoal.TAKE, { name: 'log' })])
+  assert.equal(db.timeMs, log.timeMs)
+  assert.deepEqual(listIds(), ['r1', 'r1'])
+})
+
+test('a temporary copy that fits evicts no point, although it makes space short', async () => {
+  await create('db', Buffer.alloc(6 * MB, 1))
+  await order(1, PointGoal.TAKE)
+  rewrite(2)
+  await order(2, PointGoal.TAKE)
+  const staging = mkdtempSync(join(dataRoot, 'backup'))
+  await points.space.makeRoomIn(staging, freeBytes() - 8 * MB)
+  fill(join(staging, 'copy'), 8 * MB)
+  await enforce()
+  assert.deepEqual(listIds(), ['r1', 'r2'])
+})
+
 test('a volume gets a point every five minutes while it changes, and no pause while it is idle', async () => {
   await create('db', 'one')
   // A change just before a point also counts as one after it.
