@@ -7,10 +7,10 @@ import { ROOT } from './cluster.ts'
 import { PREVIOUS_COMMIT } from './previous-commit.ts'
 
 /** Returns the folder with its bin/ and dist/. */
-export function buildPrevious(): string {
-  const folder = join(ROOT, 'out/builds', `essaim-${PREVIOUS_COMMIT}`)
+export function buildPrevious(commit: string = PREVIOUS_COMMIT): string {
+  const folder = join(ROOT, 'out/builds', `essaim-${commit}`)
   if (!existsSync(join(folder, 'dist/build.json')))
-    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [PREVIOUS_COMMIT, folder], {
+    execFileSync(join(ROOT, 'test/kit/build-commit.sh'), [commit, folder], {
       stdio: ['ignore', 'ignore', 'inherit'],
     })
   return folder
