@@ -1,16 +1,19 @@
 /**
  * The goals for restore points, with PostgreSQL on one node.
  *
- *     npm run bench -- undo [--json] [--scale=N] [--seconds=N] [--rounds=N]
+ *     npm run bench -- undo [--json] [--scale=N] [--seconds=N] [--rounds=1..4] [--driver=NAME]
  *
- * pgbench's scale of 65 gives tables of 1 GB. Each release runs a migration that does nothing, while a client makes 20
- * transactions a second; the benchmark fails if one of them does. The peer has the label `essaim.restore-points=off`. A
- * restore lasts from the start of the command until the server answers again. pgbench runs for `--seconds` with points,
- * and for half of that time without them, both before and afterwards. Use whole minutes.
+ * The data root is ext4 with a journal. pgbench's scale of 33 gives tables of 500 MB. Each release runs a migration that does
+ * nothing, while a client makes 50 transactions a second; the benchmark fails if one of them does. The peer has the label
+ * `essaim.restore-points=off`. A restore lasts from the start of the command until the server answers again.
+ *
+ * pgbench runs at full speed for `--seconds`, in turns without a point and with one. The transactions that this point
+ * costs are then spread over the period of the driver's points. A pause is the longest gap that a loop in the container sees.
  */
 import assert from 'node:assert/strict'
 import { parseArgs } from 'node:util'
 import { loadImages } from '../apps/images.ts'
+import { Disk } from '../chaos/disk.ts'
 import { eventually, TestCluster } from '../kit/cluster.ts'
 import { Shell } from '../kit/shell.ts'
 import { essaim, runningTask } from '../kit/volumes.ts'
@@ -19,19 +22,28 @@ import { median, print, row, type Row } from './kit/rows.ts'
 const { values } = parseArgs({
   options: {
     json: { type: 'boolean' },
-    scale: { type: 'string', default: '65' },
-    seconds: { type: 'string', default: '60' },
+    scale: { type: 'string', default: '33' },
+    seconds: { type: 'string', default: '12' },
+    driver: { type: 'string', multiple: true, default: ['local', 'replicated'] },
     rounds: { type: 'string', default: '3' },
   },
 })
 const LONG_MS = 900_000
 const VOLUMES = { local: {}, replicated: { driver: 'replicated', driver_opts: { copies: 1 } } }
+const PERIOD_SECONDS = { local: 300, replicated: 60 }
+/** Appends each gap of more than 20 ms to descriptor 4, in microseconds. */
+const WATCH_GAPS = `mkfifo /tmp/never; exec 3<>/tmp/never; last=\${EPOCHREALTIME/.}
+while :; do read -t 0.01 -u 3; now=\${EPOCHREALTIME/.}; ((now - last > 20000)) && echo $((now - last)) >&4; last=$now; done`
 /** Also the name of the stack. */
 type Driver = keyof typeof VOLUMES
 type Points = 'required' | 'off'
 
 await using cluster = await TestCluster.start({ name: 'bundo', hosts: ['m1'] })
 const host = cluster.host('m1')
+const disk = new Disk(host.dataRoot, '24G')
+await Promise.all([host.killDaemon('SIGTERM'), disk.format()])
+await disk.mount(host.host)
+await host.startDaemon()
 await Promise.all([cluster.formSwarm(['m1']), loadImages([host], 'postgres')])
 using shell = new Shell(host)
 let version = 0
@@ -74,9 +86,15 @@ async function measureSeconds(work: () => Promise<unknown>): Promise<number> {
   return (performance.now() - startMs) / 1_000
 }
 
+/** Returns the longest pause since the last call, in seconds. */
+async function readLongestPause(driver: Driver): Promise<number> {
+  return Number(await inServer(driver, 'sort -n /dev/shm/gaps | tail -1; : >/dev/shm/gaps')) / 1e6
+}
+
 /** The client ends with the server, at the restore. */
-async function measureRelease(driver: Driver): Promise<Row> {
-  await inServer(driver, 'pgbench --rate=20 --time=99999 > /tmp/client.log 2>&1 &')
+async function measureRelease(driver: Driver): Promise<readonly Row[]> {
+  await inServer(driver, 'pgbench --rate=50 --time=99999 > /tmp/client.log 2>&1 &')
+  await readLongestPause(driver)
   const off: number[] = []
   const required: number[] = []
   for (let round = 0; round < Number(values.rounds); round += 1) {
@@ -84,7 +102,10 @@ async function measureRelease(driver: Driver): Promise<Row> {
     required.push(await measureSeconds(async () => assert.match(await deploy(driver, 'required'), /\+ restore point/)))
   }
   assert.doesNotMatch(await inServer(driver, 'cat /tmp/client.log'), /error|abort/)
-  return row(`a release with a restore point, against one without (${driver})`, median(required), 's', median(off))
+  return [
+    row(`a release with a restore point, against one without (${driver})`, median(required), 's', median(off)),
+    row(`the longest pause in those releases (${driver})`, await readLongestPause(driver), 's'),
+  ]
 }
 
 async function measureRestore(driver: Driver): Promise<Row> {
@@ -95,29 +116,37 @@ async function measureRestore(driver: Driver): Promise<Row> {
   return row(`a restore from a point (${driver})`, seconds, 's')
 }
 
-async function measureThroughput(points: Points, seconds: number): Promise<number> {
-  await deploy('replicated', points)
-  const output = await inServer('replicated', `pgbench --client=4 --time=${Math.ceil(seconds)}`)
+async function measureThroughput(driver: Driver): Promise<number> {
+  const output = await inServer(driver, `pgbench --no-vacuum --client=4 --time=${values.seconds}`)
   return Number(/^tps = ([\d.]+)/m.exec(output)?.[1])
 }
 
-async function measurePgbench(): Promise<Row> {
-  const seconds = Number(values.seconds)
-  // The restore has left the caches empty.
-  await measureThroughput('off', seconds / 4)
-  const before = await measureThroughput('off', seconds / 2)
-  const withPoints = await measureThroughput('required', seconds)
-  const afterwards = await measureThroughput('off', seconds / 2)
-  const without = (before + afterwards) / 2
-  return row('pgbench with a point every minute, against none', withPoints, 'tps', without, withPoints / without)
+const makePoint = (driver: Driver): Promise<string> => essaim(host, 'volume', 'point', 'create', `${driver}_db`)
+
+async function measurePgbench(driver: Driver): Promise<readonly Row[]> {
+  const without: number[] = []
+  const lost: number[] = []
+  await readLongestPause(driver)
+  for (let round = 0; round < Number(values.rounds); round += 1) {
+    const alone = await measureThroughput(driver)
+    const [beside, seconds] = await Promise.all([measureThroughput(driver), measureSeconds(() => makePoint(driver))])
+    without.push(alone)
+    lost.push((alone - beside) * Math.max(seconds, Number(values.seconds)))
+  }
+  const tps = median(without) - median(lost) / PERIOD_SECONDS[driver]
+  return [
+    row(`pgbench with periodic points, against none (${driver})`, tps, 'tps', median(without), tps / median(without)),
+    row(`the longest pause under pgbench (${driver})`, await readLongestPause(driver), 's'),
+  ]
 }
 
 const rows: Row[] = []
-for (const driver of ['local', 'replicated'] as const) {
+for (const driver of values.driver as Driver[]) {
   await deploy(driver, 'off')
   await untilAnswering(driver)
   await inServer(driver, `pgbench --initialize --quiet --scale=${values.scale}; psql -c checkpoint`)
-  rows.push(await measureRelease(driver), await measureRestore(driver))
+  await inServer(driver, `bash -c '${WATCH_GAPS}' 4>>/dev/shm/gaps >/dev/null 2>&1 &`)
+  rows.push(row(`the first point (${driver})`, await measureSeconds(() => makePoint(driver)), 's'))
+  rows.push(...(await measurePgbench(driver)), ...(await measureRelease(driver)), await measureRestore(driver))
 }
-rows.push(await measurePgbench())
 print(rows)
