@@ -38,6 +38,7 @@ interface Index {
   readonly key: string
   readonly files: readonly (readonly [string, BlockFile])[]
   readonly directories: readonly number[]
+  readonly hasHardLinks: boolean
 }
 
 /** @param path a byte string */
@@ -48,6 +49,8 @@ export class BlockStore {
   files: Map<string, BlockFile>
   /** See `CopyState`. */
   directories: ReadonlySet<number>
+  /** The volume had files with several names. */
+  hasHardLinks: boolean
   /** The files that `dropBroken` has forgotten. Their holes in `_data` must not pass as their content. */
   readonly dropped = new Set<string>()
   readonly #folder: string
@@ -61,6 +64,7 @@ export class BlockStore {
     this.#key = createSecretKey(base ? Buffer.from(base.key, 'hex') : randomBytes(32))
     this.files = new Map(base?.files)
     this.directories = new Set(base?.directories)
+    this.hasHardLinks = base?.hasHardLinks ?? true
   }
 
   /** Returns undefined if the index is missing or corrupt. @param usedAt the draft that continues it */
@@ -82,6 +86,7 @@ export class BlockStore {
       key: this.#key.export().toString('hex'),
       files: [...this.files],
       directories: [...this.directories],
+      hasHardLinks: this.hasHardLinks,
     }
     await writeDurably(`${this.#folder}.json`, JSON.stringify({ index, sha256: hash('sha256', JSON.stringify(index)) }))
   }

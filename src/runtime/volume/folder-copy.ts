@@ -9,7 +9,16 @@ import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unlessErrno } from '../../shared/base/errors.ts'
-import { openContent, removeEntry, sealTree, setTimes, within } from '../tree/index.ts'
+import {
+  attributeNames,
+  getAttribute,
+  openContent,
+  openEntry,
+  removeEntry,
+  sealTree,
+  setTimes,
+  within,
+} from '../tree/index.ts'
 import { blocksOf, ChunkReader, isCopiedInBlocks, readFully, writeFully, type ReadChunks } from './blocks.ts'
 import { identifyDirectory, markPass, openExisting, scanChanges } from './changed-files.ts'
 import type { PassMark, ScannedEntry } from './changed-files.ts'
@@ -25,7 +34,7 @@ export const truncateFile = promisify(ftruncate)
 /** @param copy an open file that has no other name */
 type WriteContent = (copy: number, size: number, readSource: ReadChunks) => Promise<void>
 /** Decides what happens to the copy of an entry that is no directory. */
-export type PlanFile = (entry: ScannedEntry) => 'keep' | 'remove' | WriteContent
+export type PlanFile = (entry: ScannedEntry) => 'keep' | 'remove' | 'remove-if-different' | WriteContent
 
 /** What the last successful pass has seen. */
 export interface CopyState {
@@ -92,12 +101,32 @@ export class FolderCopy {
       try {
         if (action === 'make-directory') await provideDirectory(parent, basename(entry.path))
         else if (action === 'remove') await removeEntry(parent, basename(entry.path))
+        else if (action === 'remove-if-different') await this.#removeIfDifferent(parent, entry, signal)
         else await this.#write(parent, entry, action, signal)
       } finally {
         closeSync(parent)
       }
     }
     return directories
+  }
+
+  async #removeIfDifferent(parent: number, entry: ScannedEntry, signal: AbortSignal): Promise<void> {
+    if (!(await this.#hasEqualCopy(parent, entry, signal))) await removeEntry(parent, basename(entry.path))
+  }
+
+  async #hasEqualCopy(parent: number, entry: ScannedEntry, signal: AbortSignal): Promise<boolean> {
+    using opened = new DisposableStack()
+    const found = openEntry(parent, basename(entry.path))
+    if (found === undefined || !fstatSync(opened.adopt(found, closeSync)).isFile()) return false
+    const copy = opened.adopt(openContent(found), closeSync)
+    const source = openUnlessLeased(entry, opened)
+    if (source === undefined || !hasSameAttributes(source, copy)) return false
+    let isEqual = true
+    const readSource = this.#reader.open(source, entry.stats.size, signal)
+    await readSource(async ({ bytes, scratch, position }) => {
+      if (!bytes.equals(await readFully(copy, scratch, position))) isEqual = false
+    })
+    return isEqual
   }
 
   async #write(parent: number, entry: ScannedEntry, write: WriteContent, signal: AbortSignal): Promise<void> {
@@ -120,6 +149,15 @@ export class FolderCopy {
 /** Returns undefined if a process holds a lease on the file. Only rsync may wait for that. */
 export const openUnlessLeased = ({ fd }: ScannedEntry, opened: DisposableStack): number | undefined =>
   unlessErrno(['EAGAIN'], () => opened.adopt(openContent(fd), closeSync))
+
+function hasSameAttributes(left: number, right: number): boolean {
+  const describe = (fd: number): string => {
+    const { mode, uid, gid, size, mtimeNs } = fstatSync(fd, { bigint: true })
+    return [mode, uid, gid, size, mtimeNs, ...attributeNames(fd).toSorted()].join('\0')
+  }
+  const hasSameValue = (name: string): boolean => getAttribute(left, name) === getAttribute(right, name)
+  return describe(left) === describe(right) && attributeNames(left).every(hasSameValue)
+}
 
 async function provideDirectory(parent: number, name: string): Promise<void> {
   if (lstatSync(within(parent, name), { throwIfNoEntry: false })?.isDirectory() === true) return

@@ -19,6 +19,11 @@ import { hasSameFiles, type PassOptions } from './rsync.ts'
 export class PointCopy extends FolderCopy {
   #blocks = new BlockStore(this.target)
   #rereadsAll = false
+  /**
+   * A reboot, a restore or `chown -R` makes all files look changed. So the first pass compares them before it gives up their
+   * links. That is not safe if the volume had hard links, because two equal files could stay linked to each other.
+   */
+  #comparesFiles = false
 
   /**
    * Starts from an earlier point instead of an empty directory. Does nothing if its index is corrupt.
@@ -35,6 +40,7 @@ export class PointCopy extends FolderCopy {
     if (blocks === undefined || increment === undefined) return
     this.#blocks = blocks
     this.#rereadsAll = verifies
+    this.#comparesFiles = !blocks.hasHardLinks
     await blocks.create()
     await linkPoint(dirname(base.path), dirname(this.target), signal)
     await blocks.dropBroken(verifies, signal)
@@ -45,14 +51,17 @@ export class PointCopy extends FolderCopy {
   override async pass(options: PassOptions): Promise<PassMark> {
     const files = new Map<string, BlockFile>()
     await this.#blocks.create()
+    this.#blocks.hasHardLinks = false
     const mark = await super.pass(options, (entry) => this.#plan(entry, files))
     this.#blocks.files = files
     this.#rereadsAll = false
+    this.#comparesFiles = false
     if (options.live) await this.#blocks.prune()
     return mark
   }
 
   #plan({ path, stats, isChanged }: ScannedEntry, files: Map<string, BlockFile>): ReturnType<PlanFile> {
+    if (stats.nlink > 1) this.#blocks.hasHardLinks = true
     // If this was a large file, rsync replaces its hole, because the size differs.
     if (stats.size < BLOCK_BYTES && !isChanged) return 'keep'
     const fileId = toFileId(path)
@@ -62,7 +71,11 @@ export class PointCopy extends FolderCopy {
       return 'keep'
     }
     const hasHole = known !== undefined || this.#blocks.dropped.has(fileId)
-    if (!isCopiedInBlocks(stats)) return isChanged || hasHole ? 'remove' : 'keep'
+    if (!isCopiedInBlocks(stats)) {
+      if (!isChanged && !hasHole) return 'keep'
+      const isComparable = this.#comparesFiles && !hasHole && stats.isFile() && stats.nlink === 1
+      return isComparable ? 'remove-if-different' : 'remove'
+    }
     return async (copy, size, readSource) => {
       await truncateFile(copy, 0)
       await truncateFile(copy, size)

@@ -97,13 +97,13 @@ test('every point and every plain copy has the files of its time, whatever is ch
   for (const { point, files } of kept) assert.equal(await describeRestored(point), files)
 })
 
-test('a point adds only the changed block and the new file, although their directories have changed', async () => {
+test('a point adds only the changed block and the new file, although a chown has touched all files', async () => {
   const source = createFolder()
   await sh(source, 'mkdir up; head -c 8M /dev/urandom > db; for n in 1 2 3; do head -c 500K /dev/urandom > up/$n; done')
   const first = await takePoint(source)
   await sh(source, 'printf row 1<> db')
   assert.equal(await equalsKeptData(first, source, clock, signal), false)
-  await sh(source, 'touch journal up/4')
+  await sh(source, 'touch journal up/4; chown -R 0:0 .')
   const [added] = await measureFreed([dirname((await takePoint(source, first)).path)])
   assert.ok(added!.bytes < 200_000, `${added!.bytes} bytes`)
 })
