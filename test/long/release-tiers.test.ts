@@ -7,6 +7,7 @@ import { after, before, test } from 'node:test'
 import fc from 'fast-check'
 import { loadImages } from '../apps/images.ts'
 import { TestCluster } from '../kit/cluster.ts'
+import { withConsent } from '../kit/consent.ts'
 import { Project } from '../kit/project.ts'
 import { TestUsers } from '../kit/users.ts'
 import { withVisitors } from '../kit/visitors.ts'
@@ -97,3 +98,19 @@ for (const [number, sample] of fc.sample(stacks, SAMPLES).entries()) {
     assert.equal(await cluster.curl(site), 'ok')
   })
 }
+
+test('a release that prunes a tier that is still in use asks, fails, and says how to recover', async () => {
+  const tier: Tier = { hasVolume: false, hasHealthCheck: false, declaresNext: false, replicas: 1, change: 'release' }
+  const site = `http://${cluster.host('w1').address}/pruned/`
+  const project = new Project(users, 'tiers', 'pruned')
+  const deploy = 'essaim stack deploy --prune pruned'
+  project.edit('compose.yaml', () => toComposeFile('pruned', [tier, tier], ['first', 'first']))
+  await project.run('local', deploy)
+  project.edit('compose.yaml', (text) => text.replace('"tier1":{', '$&"profiles":["off"],'))
+  const failure = /after the change of pruned_tier1, pruned_tier0.*restart its clients/s
+  await withVisitors(cluster, site, () =>
+    assert.rejects(project.run('local', `sleep 2; ${withConsent(deploy)} >&2`), failure),
+  )
+  await project.run('local', 'essaim service update --force pruned_tier0')
+  assert.equal(await cluster.curl(site), 'ok')
+})

@@ -8,7 +8,6 @@ import { hasDeployers, imagesIn, nameOf, withoutShortName } from '../../../share
 import type { ReleaseChange } from '../../../shared/api-types/releases.ts'
 import { isPlaceholder } from '../../../shared/base/built-images.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
-import { findLinks, listNeededServices } from '../../task-rules/route-needs.ts'
 import { planBuilds, provenImages, withImages } from '../images/index.ts'
 import { hasRoutes } from '../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../task-rules/same-spec.ts'
@@ -30,6 +29,7 @@ import { observe } from './observe.ts'
 import { after, listDeclaredNeeds, sortByNeeds, toWriteSteps, withJointStarts, withRemovals } from './order.ts'
 import { withoutNeedlessUserns } from './plan-containment.ts'
 import { withFiles, type ChosenFiles } from './plan-files.ts'
+import { askAboutUsedServices, listPossibleBackends } from './plan-prunes.ts'
 import { findService, listReleases, listServices, newStep, releaseId, stackOfSpec } from './records.ts'
 import {
   isScheduled,
@@ -84,6 +84,8 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
   const written = chooseWritten(draft, wanted, outcomes)
   checkMovingJobs(written, movers)
   draft.changes.push(...written.flatMap(({ change }) => change ?? []))
+  const replaced = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
+  askAboutUsedServices(draft, needed, [...replaced, ...removed.map(nameOf)])
   for (const service of last) remove(draft, service)
   if (!wanted.prune) for (const service of others) draft.reportLeftover('service', nameOf(service))
   const watched = written.filter(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
@@ -118,26 +120,6 @@ export function planServices(draft: Draft, wanted: WantedStack, files: ChosenFil
       ...last.filter((service) => !needed.includes(service)).map(toRemoval),
     ],
   }
-}
-
-/**
- * Returns the pruned services that a remaining route may need. They are removed before the watch, which shows whether it does.
- * Known connections are not enough: a failed release creates the service again, with another id.
- */
-function listPossibleBackends(
-  view: ReadView,
-  existing: readonly Service[],
-  pruned: readonly Service[],
-): readonly Service[] {
-  const routed = existing.filter((service) => hasRoutes(service, view))
-  const leaving = routed.filter((service) => pruned.includes(service))
-  if (leaving.length === routed.length) return []
-  // These serve visitors until the watch has ended.
-  const serving = leaving.flatMap((service) => [service, ...listNeededServices(view, service)]).map(({ id }) => id)
-  return pruned.filter(
-    (service) =>
-      !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.listens !== false,
-  )
 }
 
 const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))

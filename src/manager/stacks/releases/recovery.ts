@@ -1,5 +1,5 @@
 /** Checks that an automatic rollback has helped. The earlier code may not work with what the release has done to the data. */
-import type { Service } from '../../../../proto/gen/objects.ts'
+import { StepKind, type Service } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import { findPhase } from '../../release-stages.ts'
 import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
@@ -48,6 +48,13 @@ function describeFailure(run: Run, routed: Service): string | undefined {
 }
 
 function advise({ view, release }: Run): string {
+  const removed = release.steps.find(({ kind, startedAtMs }) => kind === StepKind.REMOVE && startedAtMs > 0)
+  const ofData = adviseOnData({ view, release })
+  if (removed === undefined) return ofData
+  return `${removed.name} has a new address, so restart its clients with "essaim service update --force SERVICE"; also, ${ofData}`
+}
+
+function adviseOnData({ view, release }: Pick<Run, 'view' | 'release'>): string {
   const before = findStateBefore(view, release)
   if (before === undefined || !hasAllPoints(view, release))
     return 'if the release has changed data, see "essaim volume history", because "rollback --data" has no restore point for it'

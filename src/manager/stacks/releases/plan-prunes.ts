@@ -1,0 +1,53 @@
+/** Protects the routes of a stack from the removal of a service that they need. */
+import type { Service } from '../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../shared/access/index.ts'
+import { hasRoutes } from '../../http-services.ts'
+import type { ReadView } from '../../store/index.ts'
+import { findLinks, listNeededServices } from '../../task-rules/route-needs.ts'
+import { isServing } from '../../task-rules/task-life.ts'
+import type { Draft } from './draft.ts'
+import { listServices } from './records.ts'
+import { runsOnce } from './specs.ts'
+
+/**
+ * Returns the pruned services that a remaining route may need. They are removed before the watch, which shows whether it does.
+ * Known connections are not enough: a failed release creates the service again, with another id.
+ */
+export function listPossibleBackends(
+  view: ReadView,
+  existing: readonly Service[],
+  pruned: readonly Service[],
+): readonly Service[] {
+  const routed = existing.filter((service) => hasRoutes(service, view))
+  const leaving = routed.filter((service) => pruned.includes(service))
+  if (leaving.length === routed.length) return []
+  // These serve visitors until the watch has ended.
+  const serving = leaving.flatMap((service) => [service, ...listNeededServices(view, service)]).map(({ id }) => id)
+  return pruned.filter(
+    (service) =>
+      !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.listens !== false,
+  )
+}
+
+/**
+ * Asks if a task that stays has connected to a pruned service. A rollback may not help it: the service returns with another
+ * address, and nginx resolves a name only once.
+ *
+ * @param changing the names of the services whose tasks the release stops
+ */
+export function askAboutUsedServices(
+  { writer: { view, stack }, questions }: Draft,
+  pruned: readonly Service[],
+  changing: readonly string[],
+): void {
+  if (pruned.length === 0) return
+  for (const client of listServices(view, stack).filter((each) => !changing.includes(nameOf(each)))) {
+    const tasks = [...view.tasks({ serviceId: client.id })].filter(isServing)
+    const usedIds = new Set(tasks.flatMap(({ status }) => status?.links?.serviceIds ?? []))
+    for (const name of pruned.filter(({ id }) => usedIds.has(id)).map(nameOf))
+      questions.push({
+        ID: `used-service:${name}`,
+        Text: `${name} would be removed, but ${nameOf(client)} connects to it, and does not change`,
+      })
+  }
+}
