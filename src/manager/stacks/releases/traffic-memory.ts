@@ -26,6 +26,10 @@ export class TrafficMemory {
   hasEvidence = false
   /** Only for an unchanged route: when its errors first exceeded the limits. */
   firstErrorsAtMs: number | undefined
+  /** When a service that the route needs was last seen in its update, if the route had errors before. */
+  repairingAtMs = -Infinity
+  /** Since when most of its few requests have failed. */
+  doubtfulSinceMs: number | undefined
   #symptoms: readonly LastingSymptom[] = []
   readonly #old = new Map<string, TaskReport>()
   readonly #ignored = new Map<string, TaskReport>()

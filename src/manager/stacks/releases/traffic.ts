@@ -5,12 +5,14 @@ import type { RequestWaits } from '../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ReleaseCause, TrafficFailure } from '../../../shared/causes/releases.ts'
 import { keepsCauses } from '../../causes.ts'
-import { findPhase, listWatchedRemovals } from '../../release-stages.ts'
+import { findPhase, listWatchedRemovals, listWatchedUpdates } from '../../release-stages.ts'
+import { listNeededServices } from '../../task-rules/route-needs.ts'
 import { isSameTask } from '../../task-rules/same-spec.ts'
 import { createdAtMs, hasCrashed, isDead, isLost, stateOf } from '../../task-rules/task-life.ts'
-import { isWorse, MIN_REQUESTS, sumAnswers } from './answers.ts'
+import { isWorse, MIN_REQUESTS, sumAnswers, type Answers } from './answers.ts'
 import type { TaskCensus } from './observe.ts'
 import { isInOutage, listLostDependencies } from './outages.ts'
+import { hasEnded } from './records.ts'
 import { findResponsibleStep, listReports, listRouted, measureStageMs, memoryIn, readStages } from './route-reports.ts'
 import type { Run } from './run.ts'
 import type { TaskReport, LastingSymptom, TrafficMemory } from './traffic-memory.ts'
@@ -20,6 +22,8 @@ import { allowForGap, listSymptoms, sumWaits } from './waits.ts'
 const NOTABLE_WAIT_MS = 3_000
 /** After the restart of a server, each pooled connection to it may fail once. */
 const RECONNECT_MS = 3_000
+/** After this further time, health alone decides about a site with few requests. */
+const MORE_REQUESTS_MS = 60_000
 
 type Slots = Pick<TaskCensus, 'slots'>
 
@@ -45,7 +49,7 @@ export function judgeTraffic(run: Run, step: ReleaseStep, census: Slots): Releas
   for (const traffic of readTraffic(run, step, census)) {
     const failure = findTrafficFailure(run, traffic, hasGap)
     const isOwn = traffic.name === step.name
-    if (!isOwn && excuseFirstErrors(run, traffic, failure)) continue
+    if (isOwn ? excuseOldErrors(run, traffic) : excuseFirstErrors(run, traffic, failure)) continue
     if (failure === undefined || hasLostDependency(run, step, traffic)) continue
     const running = newTasks.find((task) => stateOf(task) === TaskState.RUNNING)
     return { ...failure, service: step.name, taskId: running?.id ?? '', ...(!isOwn && { route: traffic.name }) }
@@ -82,6 +86,21 @@ function excuseFirstErrors(run: Run, traffic: Traffic, failure: TrafficFailure |
   return true
 }
 
+/** The new tasks of a failing route may still reach the old version of a service behind it. Returns true while their errors are discarded. */
+function excuseOldErrors(run: Run, traffic: Traffic): boolean {
+  const { name, memory, old } = traffic
+  const routed = run.serviceOf(name)
+  if (routed === undefined || sumAnswers(old).errors === 0) return false
+  const needed = listNeededServices(run.view, routed).map(nameOf)
+  const isRepairing = listWatchedUpdates(run.release.steps).some(
+    (step) => needed.includes(step.name) && !hasEnded(step),
+  )
+  if (isRepairing) memory.repairingAtMs = run.nowMs
+  if (run.nowMs - memory.repairingAtMs > RECONNECT_MS) return false
+  restartWatch(run, traffic)
+  return true
+}
+
 function ignoreOutage(run: Run, traffic: Traffic): void {
   const { name, memory, old, fresh } = traffic
   memory.setSymptoms([], run.nowMs)
@@ -103,8 +122,19 @@ export function awaitsRoutes(run: Run, step: ReleaseStep, watchMs: number): bool
 
 /** Returns true while waiting requests leave it open whether the new tasks work. Call it when their watch would end. */
 export function awaitsEvidence(run: Run, step: ReleaseStep, census: Slots): boolean {
-  const unclear = readTraffic(run, step, census).filter((traffic) => lacksEvidence(run, traffic))
+  const unclear = readTraffic(run, step, census).filter(
+    (traffic) => lacksEvidence(run, traffic) || awaitsMoreRequests(run, traffic),
+  )
   return unclear.length > 0
+}
+
+/** Returns true while most requests of a quiet site fail, but are too few for a verdict. */
+function awaitsMoreRequests({ nowMs }: Run, { memory, old, judged }: Traffic): boolean {
+  const mostlyFails = ({ errors, requests }: Answers): boolean => errors * 2 > requests
+  const fresh = sumAnswers(judged)
+  if (fresh.requests >= MIN_REQUESTS || !mostlyFails(fresh) || mostlyFails(sumAnswers(old))) return false
+  memory.doubtfulSinceMs ??= nowMs
+  return nowMs - memory.doubtfulSinceMs < MORE_REQUESTS_MS
 }
 
 function lacksEvidence(run: Run, { name, memory }: Traffic): boolean {
@@ -135,6 +165,9 @@ export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): voi
   const own = all.filter(({ name }) => name === step.name)
   const relevant = own.length > 0 ? own : all
   if (relevant.length === 0 || relevant.some(({ judged }) => sumAnswers(judged).requests >= MIN_REQUESTS)) return
+  const { errors, requests } = sumAnswers(relevant.flatMap(({ judged }) => judged))
+  if (errors > 0)
+    run.note(`${errors} of ${requests} requests got a server error; see "essaim http errors ${run.release.stack}"`)
   run.note(
     own.length > 0
       ? `${step.name} got too few requests to judge its answers, so only its health was checked`

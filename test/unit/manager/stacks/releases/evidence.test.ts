@@ -290,3 +290,8 @@ test('a new service that takes over a route is verified by its requests', async 
   assert.match((await scene.end(begun)).Error ?? '', /server error/)
   assert.equal(scene.running('shop_old').length, 1)
 })
+
+test('a quiet site whose every request fails is watched until the verdict', async () => {
+  for (const site of [STEADY, PROXIED])
+    assert.equal(await release({ ...site, pagesPerSecond: 0.5 }, FAST, failing(100)), 'server-errors')
+})
