@@ -25,7 +25,9 @@ export class PlannedGaps {
     const served = new Set<string>()
     const deadlinesMs = new Map<string, number>()
     for (const { id, suspended = false } of services) {
-      const isPlanned = suspended || replacing?.has(id) === true
+      // A health check that asks the needed service fails during its gap, and the task is replaced.
+      const isInNeededGap = [...(this.#neededDeadlinesMs.get(id)?.values() ?? [])].some((untilMs) => untilMs > wallMs)
+      const isPlanned = suspended || replacing?.has(id) === true || isInNeededGap
       const deadlineMs = isPlanned && this.#served.has(id) ? wallMs + GAP_LIMIT_MS : this.#deadlinesMs.get(id)
       if (endpoints.get(id)?.length) served.add(id)
       else if (deadlineMs !== undefined) deadlinesMs.set(id, Math.min(deadlineMs, wallMs + GAP_LIMIT_MS))
