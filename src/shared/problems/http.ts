@@ -2,6 +2,7 @@
 import type { CertificateState, Service } from '../../../proto/gen/objects.ts'
 import type { NodeReport, Problem, RouteReport } from '../../../proto/gen/status.ts'
 import type { NodeRoute } from '../api-types/http.ts'
+import { stackOf } from '../base/stack-labels.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -106,11 +107,12 @@ function toInvalidRoute({ id, problem }: RouteReport, service: Service | undefin
 function findRouteErrors(route: RouteReport, service: Service | undefined): ProblemFinding | undefined {
   const share = Math.min(1, route.errorsPerSecond / route.requestsPerSecond)
   if (route.errorsPerSecond * 60 < MIN_ERRORS_PER_MINUTE || share < MIN_ERROR_SHARE) return undefined
+  const stack = stackOf(service?.spec?.annotations?.labels)
   return createFinding('route-errors', `route/${route.id}`, {
     critical: share >= 0.5,
     subject: service ? toServiceSubject(service) : CLUSTER,
     message: `Route ${route.id} has answered ${Math.round(share * 100)}% of the last minute's requests with a server error`,
-    advice: 'Read the logs of its service, and run "essaim http trace URL"',
+    advice: `Read the logs of its service, and run "essaim http ${stack ? `errors ${stack}` : 'trace URL'}"`,
     causes: service ? [`service/${service.id}`] : [],
   })
 }

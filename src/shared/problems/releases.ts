@@ -77,8 +77,9 @@ export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: Pro
   if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + SUSPECT_FOR_MS) return finding
   const name = `Release ${number}${user && ` by ${user}`}`
   const flag = origin === ReleaseOrigin.VARIABLES ? ' --old-variables' : ''
+  const withData = release.points.some(({ point }) => point) ? ', and --data also undoes all writes since then' : ''
   return {
     ...finding,
-    advice: `${finding.advice}. ${name} came shortly before; "essaim stack rollback${flag} ${stack}" takes it back`,
+    advice: `${finding.advice}. ${name} came shortly before; "essaim stack rollback${flag} ${stack}" takes it back${withData}`,
   }
 }
