@@ -256,7 +256,7 @@ export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
 }
 
 /** A failover needs a majority and a ready copy, which another fault may take away. So the outage ends after this time. */
-const LONGEST_OUTAGE_MS = 60_000
+const LONGEST_OUTAGE_MS = 120_000
 
 /** Makes a fault last until the volume has left the machine. */
 const untilFailover =
@@ -278,6 +278,11 @@ export const OWNER_FAULTS: Readonly<Record<string, Fault>> = {
   'owner-unplugged': untilFailover(
     (machine) => machine.host.setLink(false),
     (machine) => machine.host.setLink(true),
+  ),
+  'owner-read-only': untilFailover(({ disk }) => disk.fail(), reboot),
+  'owner-hung': untilFailover(
+    ({ disk }) => disk.hang(),
+    ({ disk }) => disk.resume(),
   ),
   'owner-without-daemon': untilFailover(
     (machine) => machine.killDaemon('SIGKILL'),
