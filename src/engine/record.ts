@@ -20,6 +20,7 @@ import { join } from 'node:path'
 import pLimit from 'p-limit'
 import { bestEffortSync } from '../shared/base/best-effort.ts'
 import { checkedJson, parseCheckedJson } from '../shared/base/checked-file.ts'
+import { untilDiskResponds } from '../shared/base/disk-gate.ts'
 import { dataLoss, ignoreErrno, messageOf, unlessMalformed } from '../shared/base/errors.ts'
 import { isObject } from '../shared/base/json-shape.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -138,12 +139,13 @@ const FILE = 'container.jsonl'
 const FILE_LIMIT_BYTES = 256 * 1024
 
 /**
- * Each fsync blocks one of libuv's four threads, so two are left for other work. Waiting costs little: the next journal
+ * Each fsync blocks one of libuv's threads, which other work needs too. Waiting costs little: the next journal
  * commit of the file system covers all records that were written meanwhile.
  */
 const SYNCS_AT_ONCE = 2
 
 export class RecordStore {
+  readonly #dataRoot: string
   readonly #root: string
   readonly #bundles: string
   readonly #syncs = pLimit(SYNCS_AT_ONCE)
@@ -152,8 +154,12 @@ export class RecordStore {
   readonly #sizes = new Map<string, number>()
   /** Records that could not be written yet. */
   readonly #unwritten = new Map<string, ContainerRecord>()
+  /** The ids of those whose write has failed. The others wait for the disk. */
+  readonly #failed = new Set<string>()
+  #isRetrying = false
 
   constructor({ dataRoot, execRoot, logger }: Pick<EngineOptions, 'dataRoot' | 'execRoot' | 'logger'>) {
+    this.#dataRoot = dataRoot
     this.#bundles = join(execRoot, 'containers')
     this.#root = join(dataRoot, 'containers')
     this.#logger = logger
@@ -206,29 +212,43 @@ export class RecordStore {
       this.#sizes.set(id, size)
     }
     this.#unwritten.delete(id)
+    this.#failed.delete(id)
   }
 
   /**
    * Saves a change that has already happened, such as the end of a container. If it cannot be written now, `retry`
    * writes it later.
-   * @returns whether it was written
+   * @returns whether it was written. Never rejects, but hangs with the disk
    */
-  note(record: ContainerRecord): boolean {
+  async note(record: ContainerRecord): Promise<boolean> {
+    const { id } = record.facts
+    this.#unwritten.set(id, record)
+    await untilDiskResponds(this.#dataRoot)
+    // The container may have been saved or removed meanwhile.
+    const newest = this.#unwritten.get(id)
+    return newest === undefined || this.#trySave(newest)
+  }
+
+  #trySave(record: ContainerRecord): boolean {
     const { id } = record.facts
     try {
       this.save(record)
       return true
     } catch (error) {
-      if (!this.#unwritten.has(id))
+      if (!this.#failed.has(id))
         this.#logger.warn({ container: id, reason: messageOf(error) }, "cannot write the container's state; retrying")
       this.#unwritten.set(id, record)
+      this.#failed.add(id)
       return false
     }
   }
 
   /** Writes the records that `note` could not write. */
-  retry(): void {
-    for (const record of [...this.#unwritten.values()]) this.note(record)
+  async retry(): Promise<void> {
+    if (this.#isRetrying) return
+    this.#isRetrying = true
+    await Promise.all([...this.#unwritten.values()].map((record) => this.note(record)))
+    this.#isRetrying = false
   }
 
   #saveCopy(id: string, line: Buffer): void {
@@ -314,7 +334,7 @@ export class RecordStore {
     this.#logger.warn({ container: id }, 'restoring the record of a running container from its copy')
     // This makes `save` replace the file.
     this.#sizes.set(id, FILE_LIMIT_BYTES)
-    this.note(copy)
+    this.#trySave(copy)
     return copy
   }
 
@@ -348,6 +368,7 @@ export class RecordStore {
   async remove(id: string): Promise<void> {
     this.#sizes.delete(id)
     this.#unwritten.delete(id)
+    this.#failed.delete(id)
     await rm(this.folder(id), { recursive: true, force: true })
   }
 }

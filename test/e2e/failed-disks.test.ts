@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, TestCluster, type TestHost, ROOT } from '../kit/cluster.ts'
 import { statusSays } from '../kit/monitoring.ts'
 import { protectedVolume, replicated, volumeWhere } from '../kit/replicated.ts'
@@ -65,6 +66,35 @@ for (const condition of ['disk-read-only', 'disk-hung'])
     assert.equal((await runningTask(cluster, m1, 'alone')).id, alone.id)
   })
 
+test('the owner of a volume keeps serving while its disk is only slow or full', async () => {
+  await using cluster = await TestCluster.start({ name: 'slowdisk', hosts: ['m1', 'w1'] })
+  const [m1, w1] = cluster.hosts as [TestHost, TestHost]
+  const disk = await giveDisk(w1, '4G')
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage(IMAGE)])
+  await m1.docker('node', 'update', '--availability=pause', 'm1')
+  const mount = `--mount=src=db,dst=/data,${replicated('every=2s', 'wait=20s')}`
+  await createService(m1, 'db', mount, '--no-healthcheck', IMAGE, 'sh', '-c', SERVE)
+  const db = await runningTask(cluster, m1, 'db')
+  await m1.docker('node', 'update', '--availability=active', 'm1')
+  await protectedVolume(m1, 'db')
+  const answers = await createProbe(db)
+  const keepsServing = async (forMs: number): Promise<void> => {
+    await delay(forMs)
+    assert.equal(await answers(), true)
+    assert.equal((await runningTask(cluster, m1, 'db')).id, db.id)
+  }
+
+  // Each stall is longer than `wait`, and together they last longer than a minute.
+  for (let stalls = 0; stalls < 3; stalls += 1) {
+    await whileHung(disk, () => keepsServing(26_000))
+    await w1.host.run(['sync', '--file-system', w1.dataRoot, join(w1.dataRoot, 'pool')])
+    await delay(1_000)
+  }
+  for (let fills = 0; fills < 8; fills += 1) await disk.fill().then(() => keepsServing(10_000))
+  await untilConditions(m1, w1, ['disk-full'])
+  assert.doesNotMatch(w1.log(), /containers are paused/)
+})
+
 test('the only node keeps its tasks while its disk hangs, and its status and an alert name the disk', async () => {
   await using cluster = await TestCluster.start({ name: 'onedisk', hosts: ['m1'], flags: ['--alert-delay', '4'] })
   const m1 = cluster.host('m1')
@@ -76,11 +106,15 @@ test('the only node keeps its tasks while its disk hangs, and its status and an 
   const logFile = join(m1.host.stateDir, 'receiver.log')
   m1.host.spawn([process.execPath, join(ROOT, 'test/kit/alert-receiver.ts'), m1.address, '8025', '2525'], { logFile })
   await essaim(m1, 'alert', 'add', `http://${m1.address}:8025/hook`)
-  // This write is synchronous, and would block the API.
-  const findSynced = ['sh', '-c', `grep -E '"synced": ?true' ${m1.dataRoot}/overlay2/layers/*/layer.json`]
-  await eventually('the layer to be marked as synced', () => m1.host.run(findSynced))
+  await m1.docker('run', '--detach', '--name=job', IMAGE)
 
   await whileHung(disk, async () => {
+    // Each of these would write on the main thread, before the probe has noticed the hang.
+    const changes = ['network create net', 'volume create data', 'rename job other', `run ${IMAGE} true`]
+    const refusals = Promise.all(changes.map((command) => m1.tryDocker(...command.split(' '))))
+    await m1.docker('kill', 'job')
+    assert.equal(await m1.docker('wait', 'job'), '137')
+    for (const { stderr } of await refusals) assert.match(stderr, /this node has a disk that does not respond/)
     await statusSays(m1, /^node-condition: Node m1 has a disk that does not respond/)
     await eventually('the alert', async () => readFileSync(logFile, 'utf8').includes('does not respond'), 100_000)
     await callSite()

@@ -4,6 +4,8 @@ import type { ApiRoute } from '../../api/route.ts'
 import { API_LIMITS, createApiServer, type ApiServer } from '../../api/server.ts'
 import type { GitComponents } from '../../stacks/git/index.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
+import { guardAgainstHungDisk } from '../conditions/hung-disk-routes.ts'
+import type { NodeProbes } from '../conditions/node-probes.ts'
 import type { MetricsServer } from '../metrics/server.ts'
 import { collectWarnings, type Basics, type NodePart } from '../node-part.ts'
 import { taskContainers } from '../node/task-containers.ts'
@@ -22,6 +24,7 @@ interface ApiNeeds extends Omit<
   /** Their routes and warnings are added to those of the engine and the swarm. */
   readonly features: readonly NodePart[]
   readonly control: ControlClient
+  readonly probes: NodeProbes
   readonly metrics: MetricsServer
   readonly historyStore: HistoryStore
   readonly collection: DiskCollection
@@ -46,8 +49,10 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
     withRoom: (work, isPreview) => needs.collection.withRoom(work, isPreview),
     audit: users.audit,
   })
-  const ofFeatures = [...features, users].flatMap((part) => part.routes ?? [])
-  const routes = [...ofFeatures, ...createRoutes(parts)]
+  const guard = (route: ApiRoute): ApiRoute =>
+    guardAgainstHungDisk({ clock: basics.clock, dataRoot: configuration.dataRoot, probes: needs.probes }, route)
+  const ofFeatures = [...features, users].flatMap((part) => part.routes ?? []).map(guard)
+  const routes = [...ofFeatures, ...createRoutes(parts).map(guard)]
   let listeners: ApiListeners | undefined
   return {
     async start() {

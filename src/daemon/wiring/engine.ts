@@ -157,7 +157,7 @@ export function createCollection(
     { measure, isOneDisk, settle, clock, logger: logger.child({ part: 'collection' }) },
     collectAt,
   )
-  registerSpareImages(collection, { ...needs, clock })
+  registerSpareImages(collection, { ...needs, clock, dataRoot })
   return collection
 }
 

@@ -1,6 +1,7 @@
 /** Creates a container from a request. If a step fails, everything created before it is removed. */
 import { mkdir } from 'node:fs/promises'
 import { hostname as hostHostname } from 'node:os'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { newLocalId, systemRandom } from '../../shared/base/ids.ts'
 import type { ContainerCreateRequest } from '../../shared/api-types/containers.ts'
@@ -52,6 +53,7 @@ export async function createContainer(
   const id = newLocalId()
   const releaseImage = context.directory.holdImage(id, image.id)
   try {
+    await untilDiskResponds(context.options.dataRoot)
     return await createFromImage(context, id, image, options)
   } finally {
     releaseImage()

@@ -63,17 +63,17 @@ export class Ending {
     container.restartTimer?.clear()
     // A start in progress must finish before the container can be stopped.
     await container.queue.run(() => Promise.resolve())
-    if (!container.running) this.#cancelRestart(container)
+    if (!container.running) await this.#cancelRestart(container)
     return true
   }
 
-  #cancelRestart(container: Container): void {
+  async #cancelRestart(container: Container): Promise<void> {
     container.restartTimer?.clear()
     container.restartTimer = undefined
     container.progress.status = 'exited'
     container.progress.stoppedByUser = true
-    this.#context.records.note(container.record)
     container.runEnded({ exitCode: container.progress.exitCode })
+    await this.#context.records.note(container.record)
   }
 
   async #stop(container: Container, options: StopOptions): Promise<void> {
@@ -207,7 +207,7 @@ export class Ending {
       number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
     if (stops) {
       container.progress.stoppedByUser = true
-      this.#context.records.note(container.record)
+      void this.#context.records.note(container.record)
     }
     this.#send(container, number)
     this.#context.events.container(container, 'kill', { signal: String(number) })

@@ -1,4 +1,5 @@
 /** Deletes containers that have ended. */
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { isSystemError, messageOf } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Container } from '../container.ts'
@@ -51,7 +52,8 @@ export class Eraser {
     this.#execs.forgetContainer(container)
     container.restartTimer?.clear()
     container.progress.status = 'removing'
-    if (!container.facts.hostConfig.AutoRemove) records.note(container.record)
+    if (container.facts.hostConfig.AutoRemove) await untilDiskResponds(services.dataRoot)
+    else await records.note(container.record)
     // After a power failure, the next start completes the removal, and does not run the container on what is left of it.
     await syncRecord(this.#context, container)
     await this.#forwarding.finish(container.id)

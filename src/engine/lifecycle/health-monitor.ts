@@ -170,7 +170,7 @@ export class HealthMonitor {
     container.progress.health = after
     // The write is synchronous. If each good probe made one, a hung disk would soon block the main thread.
     if (after.Status !== before.Status || after.FailingStreak !== before.FailingStreak)
-      this.#context.records.note(container.record)
+      void this.#context.records.note(container.record)
     if (after.Status !== before.Status) this.#context.events.container(container, `health_status: ${after.Status}`)
   }
 }

@@ -4,6 +4,8 @@
  * All this runs in the container's queue. So an exit that is detected during a start is handled after it.
  */
 import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
+import { endsWithin } from '../../shared/base/clock.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { EssaimError, conflict, messageOf } from '../../shared/base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
@@ -30,6 +32,9 @@ interface LifecycleComponents {
   readonly eraser: Eraser
   readonly memory: MemoryWatch
 }
+
+/** An unsynced write takes this long only if the disk hangs. */
+const RECORD_TIMEOUT_MS = 5_000
 
 export class Lifecycle {
   readonly restarts: RestartPolicies
@@ -62,6 +67,7 @@ export class Lifecycle {
 
   async #start(container: Container): Promise<void> {
     const { progress } = container
+    await untilDiskResponds(this.#context.options.dataRoot)
     if (container.removing || progress.status === 'removing')
       throw conflict('container-removing', 'container is marked for removal and cannot be started')
     if (progress.paused) throw conflict('container-paused', 'cannot start a paused container, try unpause instead')
@@ -111,7 +117,7 @@ export class Lifecycle {
     this.#memory.end(container)
     forgetProcesses(progress)
     await this.release(container)
-    this.#context.records.note(container.record)
+    await this.#noteEnd(container)
     container.hub.finish()
     container.startFailed()
     if (container.facts.hostConfig.AutoRemove) this.#eraser.autoRemove(container)
@@ -175,7 +181,7 @@ export class Lifecycle {
     await this.release(container)
     // Keep the exit file until the record is written, because the next start of the daemon may need it. The record of a
     // container that removes itself is no longer written.
-    if (removesItself || records.note(container.record))
+    if (removesItself || (await this.#noteEnd(container)))
       bestEffortSync('delete an exit file', () => exits.discard(container.id))
     // As in Docker, `die` is sent only after `release`, because a client that sees it may reuse the container's ports
     // at once. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
@@ -192,6 +198,13 @@ export class Lifecycle {
         )
       })
     }
+  }
+
+  /** Returns whether the record was written. A hung disk must not hide the end, or the task would get no replacement. */
+  async #noteEnd({ record }: Container): Promise<boolean> {
+    const { records, options } = this.#context
+    const written = records.note(record)
+    return (await endsWithin(options.clock, RECORD_TIMEOUT_MS, written)) && (await written)
   }
 
   /** Releases all resources of a run that has no process. The log and the container's writable layer stay. */

@@ -13,7 +13,7 @@ export function noticeMemoryKills(context: EngineContext): void {
     if (!container.running || container.progress.oomKilled) continue
     if ((outOfMemoryCause(cgroups, cgroupOf(context, container)) ?? 'none') === 'none') continue
     container.progress.oomKilled = true
-    records.note(container.record)
+    void records.note(container.record)
     events.container(container, 'oom')
   }
 }

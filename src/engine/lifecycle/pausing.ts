@@ -26,7 +26,7 @@ export function pause(context: EngineContext, container: Container): Promise<voi
       throw error
     })
     container.progress.paused = true
-    context.records.note(container.record)
+    void context.records.note(container.record)
     context.events.container(container, 'pause')
   })
 }
@@ -66,7 +66,7 @@ export function unpause(context: EngineContext, container: Container): Promise<v
     if (!container.progress.paused) throw conflict('container-not-paused', `container ${container.id} is not paused`)
     context.cgroups.freeze(cgroupOf(context, container), false)
     container.progress.paused = false
-    context.records.note(container.record)
+    void context.records.note(container.record)
     context.events.container(container, 'unpause')
     return Promise.resolve()
   })

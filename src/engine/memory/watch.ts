@@ -261,7 +261,7 @@ export class MemoryWatch {
     this.#noteEviction(watched, victim)
     // If memory runs out before it has exited, the kernel must not choose another container.
     watched.setScore(EXPENDABLE_SCORE, room.totalBytes)
-    this.#context.records.note(watched.container.record)
+    void this.#context.records.note(watched.container.record)
   }
 
   #noteEviction({ container, peakBytes: usedBytes }: WatchedContainer, victim: Victim | undefined): void {

@@ -94,7 +94,7 @@ function startChecks({ context, lifecycle, forwarding }: EngineParts, reserve: M
   return context.options.clock.every(CHECK_PERIOD_MS, () => {
     ends.checkAll()
     void reserve.apply()
-    context.records.retry()
+    void context.records.retry()
     void rotation.run()
   })
 }

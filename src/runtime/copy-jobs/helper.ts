@@ -46,13 +46,13 @@ export class Helper {
 
   private constructor(rights: Rights) {
     const { reader, writer } = openSocketPair(SOCKET_BYTES)
-    const { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE } = process.env
+    const { NODE_COMPILE_CACHE } = process.env
     try {
       this.#program = runConfined({
         command: [process.execPath, '--v8-pool-size=1', PROGRAM],
         rights,
         mounts: NODE_MOUNTS,
-        env: { NODE_COMPILE_CACHE, UV_THREADPOOL_SIZE },
+        env: { NODE_COMPILE_CACHE },
         proc: true,
         maxMemoryBytes: MAX_MEMORY_BYTES,
         socket: reader,

@@ -181,8 +181,8 @@ function nextBytes(source: Readable): Promise<void> {
 const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff])
 const LAST_EMPTY_BLOCK = Buffer.from([3, 0])
 const WINDOW_BYTES = 32 << 10
-/** All streams together leave one thread of libuv's pool free for file operations. */
-const DEFLATING_THREADS = Math.max(1, (Number(process.env['UV_THREADPOOL_SIZE']) || 4) - 1)
+/** All streams together leave one thread free for file operations, also in a pool of libuv's default size. */
+const DEFLATING_THREADS = 3
 const deflating = pLimit(DEFLATING_THREADS)
 
 /**

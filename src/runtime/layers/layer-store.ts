@@ -26,6 +26,7 @@ import { chmod, mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../shared/base/checked-file.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { dataLoss, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
@@ -376,6 +377,7 @@ export class LayerStore {
     const batch = [...this.#unsynced.values()]
     try {
       await syncFilesystem(this.#root)
+      await untilDiskResponds(this.#root)
       for (const record of batch) {
         if (this.#unsynced.delete(record.chainId)) this.#markSynced(record)
       }

@@ -6,7 +6,9 @@
  * is killed between sending the line and storing its position.
  */
 import { closeSync, constants, openSync, readFileSync, writeSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { closeAll, openLogFiles } from './files.ts'
@@ -118,6 +120,7 @@ export class LogForwarder {
 
   async #run(onEnd: OnContainerEnd): Promise<void> {
     const { logPath, placePath, maxFiles, after } = this.#options
+    const containersDirectory = dirname(dirname(placePath))
     await after
     if (this.#stopped()) {
       this.#target?.close()
@@ -132,11 +135,13 @@ export class LogForwarder {
       let skipped = place?.lines ?? 0
       for await (const batch of follower.placedBatches()) {
         if (batch.inode !== place?.inode || batch.offset !== place.offset) skipped = 0
+        await untilDiskResponds(containersDirectory)
         await this.#sendAll(batch, skipped, places)
         if (this.#stopped()) return
         if (batch.lines.length > 0) skipped = 0
       }
       for (const message of this.#assembly.rest()) if (!(await this.#send(message))) return
+      await untilDiskResponds(containersDirectory)
       if (this.#reached) places.write(this.#reached)
     } finally {
       this.#target?.close()

@@ -1,12 +1,20 @@
-/** Finds out whether a file system still stores data, with a real synced write on the thread pool. */
+/** Finds out whether a file system still stores data, with a real synced write off the main thread. */
+import { once } from 'node:events'
 import { constants, writeFile } from 'node:fs/promises'
-import type { Clock } from './clock.ts'
+import { Worker } from 'node:worker_threads'
+import { endsWithin, type Clock } from './clock.ts'
 import { messageOf, systemErrorCode } from './errors.ts'
 
 /** A saturated disk needs some seconds for a synced write. */
 const HUNG_AFTER_MS = 15_000
 /** Without O_TRUNC, the write needs no new block on most file systems. */
 const FLAGS = constants.O_WRONLY | constants.O_CREAT | constants.O_DSYNC
+const OPTIONS = { flag: FLAGS, mode: 0o600 }
+const CONTENT = 'essaimd rewrites this file to check the disk\n'
+/** After this time, the write may only be waiting for a thread of libuv's pool. */
+const POOL_TIMEOUT_MS = 5_000
+/** Inline, because loading a file may need the disk. */
+const THREAD_SCRIPT = "require('node:fs').writeFileSync(...require('node:worker_threads').workerData)"
 
 export interface WriteFailure {
   readonly kind: 'disk-read-only' | 'disk-hung' | 'disk-full'
@@ -25,6 +33,7 @@ export class WriteProbe {
   readonly #clock: Clock
   readonly #file: string
   #pending: { readonly startedMs: number; readonly done: Promise<void> } | undefined
+  #poolWrite: Promise<void> | undefined
   #refusal: WriteFailure | undefined
   #readOnlySinceMs: number | undefined
 
@@ -56,7 +65,7 @@ export class WriteProbe {
 
   async #write(): Promise<void> {
     try {
-      await writeFile(this.#file, 'essaimd rewrites this file to check the disk\n', { flag: FLAGS, mode: 0o600 })
+      await this.#writeOnAnyThread()
       this.#refusal = undefined
     } catch (error) {
       const kind = KINDS[systemErrorCode(error) ?? '']
@@ -64,5 +73,17 @@ export class WriteProbe {
     }
     if (this.#refusal?.kind === 'disk-read-only') this.#readOnlySinceMs ??= this.#pending?.startedMs
     else this.#readOnlySinceMs = undefined
+  }
+
+  /**
+   * Work on another disk can occupy the whole pool, and must not make this one look hung. A thread costs megabytes, so
+   * the probe gets its own only when the pool is late.
+   */
+  async #writeOnAnyThread(): Promise<void> {
+    this.#poolWrite ??= writeFile(this.#file, CONTENT, OPTIONS).finally(() => (this.#poolWrite = undefined))
+    const onPool = this.#poolWrite
+    if (await endsWithin(this.#clock, POOL_TIMEOUT_MS, onPool)) return
+    const thread = new Worker(THREAD_SCRIPT, { eval: true, workerData: [this.#file, CONTENT, OPTIONS] })
+    await Promise.race([onPool, once(thread, 'exit')])
   }
 }

@@ -6,6 +6,7 @@ import pLimit, { type LimitFunction } from 'p-limit'
 import type { GitResult, GitSourceChange } from '../../../proto/gen/git.ts'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
@@ -234,6 +235,7 @@ class Follower {
 
   #inFolder<T>(limit: LimitFunction, call: Omit<RepositoryCall, 'folder'>, work: (call: RepositoryCall) => Promise<T>) {
     return limit(async () => {
+      await untilDiskResponds(this.#parts.folder)
       call.signal.throwIfAborted()
       const folder = mkdtempSync(join(this.#parts.folder, 'call-'))
       try {

@@ -3,6 +3,7 @@ import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { BUILT_PREFIX, digestIn } from '../../shared/base/built-images.ts'
 import { readDate } from '../../shared/base/dates.ts'
+import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
 import { KEEP_ORDER, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
@@ -111,6 +112,7 @@ export class HeldImages {
     const { digests, obsolete, stacks, logs: keys, uploadScopes = [] } = order
     images.protect(digests)
     this.#setSpare(order.spareImages ?? [])
+    await untilDiskResponds(dataRoot)
     await store.release(order.spareTrees ?? [], this.#listedMs)
     await writeKept(dataRoot, digests)
     sendMessage(socket, {})

@@ -52,7 +52,7 @@ export class FaultGuard {
     signal: AbortSignal,
   ): Promise<void> {
     const { faults } = this.#components
-    // The step has synchronous writes, which would block the main thread.
+    // The step would wait for the disk without saying why.
     let fault = faults.isDiskHung ? await faults.checkDisks() : undefined
     for (let isRetry = false; ; isRetry = true) {
       if (fault !== undefined) await this.#untilCleared(fault, explain, signal)
