@@ -183,7 +183,10 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
     strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains()],
     lostPoints: () => points.space.listLosses(),
-    faults: () => collectWarnings(features.filter((part) => part !== status)),
+    faults: async () => [
+      ...(await collectWarnings(features.filter((part) => part !== status))),
+      ...parts.plane.notices().flatMap(({ code, message }) => (code === 'record-quarantined' ? message : [])),
+    ],
     networkProblems: () => agent.worker?.networkProblems() ?? [],
   })
 

@@ -1,5 +1,6 @@
 /** Holds the plane's data in memory: networks, sandboxes, the cluster's state, and recently ended endpoints. */
 import { invalidArgument, notFound } from '../shared/base/errors.ts'
+import { shortId } from '../shared/base/ids.ts'
 import type { ClusterNetworkState, NetworkDefinition, PlaneNotice } from './contract.ts'
 import { NameTable } from './dns/names.ts'
 import { addressPart } from '../shared/ipam/index.ts'
@@ -240,7 +241,11 @@ export class PlaneState {
   }
 
   notices(): readonly PlaneNotice[] {
-    return Array.from(this.#notices, ({ notice }) => notice)
+    const disconnected = Array.from(this.store.corruptSandboxes, shortId).map((id) => ({
+      code: 'record-quarantined',
+      message: `container ${id} has lost its networks, because their record is corrupt: run "docker restart ${id}"`,
+    }))
+    return [...Array.from(this.#notices, ({ notice }) => notice), ...disconnected]
   }
 }
 

@@ -155,10 +155,12 @@ export class Sandboxes {
 
   /** Removes the namespace and the file of a dropped sandbox. After a failure, the next `destroy` tries again. */
   async #removeRemains(containerId: string): Promise<void> {
+    const { store } = this.#o.state
+    if (store.corruptSandboxes.has(containerId)) store.removeSandbox(containerId)
     const path = this.#remains.get(containerId)?.netnsPath
     if (path === undefined) return
     if (path !== '' && pathExists(path)) await this.#o.kernel.run([{ do: 'namespace.remove', path }])
-    this.#o.state.store.removeSandbox(containerId)
+    store.removeSandbox(containerId)
     this.#remains.delete(containerId)
   }
 

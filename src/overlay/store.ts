@@ -4,25 +4,32 @@
  * Networks must survive a reboot. They are in `<stateDir>/networks.json`, which is written, synced and renamed.
  * Sandboxes, the cluster's last state and the flows to end are in the run directory. Their files are renamed but not
  * synced, because a reboot also removes everything that they describe.
+ *
+ * A corrupt file in the run directory counts as absent if its content can be fetched or created again.
  */
 import { generateKeyPairSync } from 'node:crypto'
-import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { bestEffortSync } from '../shared/base/best-effort.ts'
 import { readWithSpare, writeWithSpareSync } from '../shared/base/checked-file.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-file.ts'
-import { systemErrorCode, dataLoss } from '../shared/base/errors.ts'
-import { readTextIfPresent } from '../shared/base/read-state.ts'
+import { dataLoss } from '../shared/base/errors.ts'
+import { readRecord, readTextIfPresent, type ReadResult } from '../shared/base/read-state.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { FlowsToEnd } from './model/steps.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 
-export interface PlaneStore {
-  loadNetworks(): readonly NetworkDefinition[]
-  saveNetworks(networks: readonly NetworkDefinition[]): void
+interface SandboxStore {
+  /** The containers whose records `loadSandboxes` has left out, until these are saved or removed. */
+  readonly corruptSandboxes: ReadonlySet<string>
   loadSandboxes(): readonly SandboxRecord[]
   saveSandbox(record: SandboxRecord): void
   removeSandbox(containerId: string): void
+}
+
+export interface PlaneStore extends SandboxStore {
+  loadNetworks(): readonly NetworkDefinition[]
+  saveNetworks(networks: readonly NetworkDefinition[]): void
   loadCluster(): ClusterNetworkState | undefined
   saveCluster(state: ClusterNetworkState | undefined): void
   loadUnrouted(): UnroutedLinks | undefined
@@ -55,25 +62,18 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
     ...openOwnAddress(join(options.stateDir, 'own-address')),
     loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
-    loadSandboxes: () =>
-      readdirSync(sandboxDir)
-        .filter((name) => name.endsWith('.json'))
-        .toSorted()
-        .flatMap((name) => {
-          const record = readJson(join(sandboxDir, name)) as SandboxRecord | undefined
-          return record === undefined ? [] : [record]
-        }),
-    saveSandbox: (record) =>
-      writeDurablySync(join(sandboxDir, `${record.containerId}.json`), JSON.stringify(record), { synced: false }),
-    removeSandbox: (containerId) => rmSync(join(sandboxDir, `${containerId}.json`), { force: true }),
-    loadCluster: () => readJson(clusterFile) as ClusterNetworkState | undefined,
+    ...openSandboxes(sandboxDir),
+    loadCluster: () => readJson(clusterFile).value as ClusterNetworkState | undefined,
     saveCluster: (state) => saveOrRemove(clusterFile, state),
-    loadUnrouted: () => readJson(unroutedFile) as UnroutedLinks | undefined,
+    loadUnrouted: () => {
+      const text = readTextIfPresent(unroutedFile)
+      return text === undefined ? undefined : (parseJson(unroutedFile, text) as UnroutedLinks)
+    },
     saveUnrouted: (links) => saveOrRemove(unroutedFile, links),
-    loadFlowsToEnd: () => readJson(flowsFile) as FlowsToEnd | undefined,
+    loadFlowsToEnd: () => readJson(flowsFile).value as FlowsToEnd | undefined,
     saveFlowsToEnd: (flows) => saveOrRemove(flowsFile, flows),
     tunnelKeys() {
-      const known = readJson(keysFile) as TunnelKeys | undefined
+      const known = readJson(keysFile).value as TunnelKeys | undefined
       if (known !== undefined) return known
       const keys = newTunnelKeys()
       writeDurablySync(keysFile, JSON.stringify(keys), { synced: false })
@@ -82,8 +82,34 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   }
 }
 
+function openSandboxes(directory: string): SandboxStore {
+  const pathOf = (containerId: string): string => join(directory, `${containerId}.json`)
+  const corruptSandboxes = new Set<string>()
+  const load = (containerId: string): readonly SandboxRecord[] => {
+    const { state, value } = readJson(pathOf(containerId))
+    if (state === 'corrupt') corruptSandboxes.add(containerId)
+    return state === 'found' ? [value as SandboxRecord] : []
+  }
+  return {
+    corruptSandboxes,
+    loadSandboxes: () =>
+      readdirSync(directory)
+        .filter((name) => name.endsWith('.json'))
+        .toSorted()
+        .flatMap((name) => load(basename(name, '.json'))),
+    saveSandbox(record) {
+      writeDurablySync(pathOf(record.containerId), JSON.stringify(record), { synced: false })
+      corruptSandboxes.delete(record.containerId)
+    },
+    removeSandbox(containerId) {
+      rmSync(pathOf(containerId), { force: true })
+      corruptSandboxes.delete(containerId)
+    },
+  }
+}
+
 function openOwnAddress(path: string): Pick<PlaneStore, 'ownAddress' | 'saveOwnAddress'> {
-  let stored = readTextIfPresent(path) ?? ''
+  let stored = readWithSpare(path, (text) => text !== '') ?? ''
   let known = stored
   return {
     ownAddress: () => known,
@@ -91,7 +117,7 @@ function openOwnAddress(path: string): Pick<PlaneStore, 'ownAddress' | 'saveOwnA
       known = address
       // A full disk must not stop the programming of networks.
       bestEffortSync("store the node's address", () => {
-        if (stored !== address) writeDurablySync(path, address)
+        if (stored !== address) writeWithSpareSync(path, address)
         stored = address
       })
     },
@@ -110,14 +136,7 @@ function saveOrRemove(path: string, value: object | undefined): void {
   else writeDurablySync(path, JSON.stringify(value), { synced: false })
 }
 
-function readJson(path: string): unknown {
-  try {
-    return parseJson(path, readFileSync(path, 'utf8'))
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT') return undefined
-    throw thrown
-  }
-}
+const readJson = (path: string): ReadResult<unknown> => readRecord(path, (text): unknown => JSON.parse(text))
 
 function parseJson(path: string, text: string): unknown {
   try {

@@ -137,6 +137,28 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     await host.docker('volume', 'create', 'share')
   })
 
+  test('bad records of networks and replication keep neither essaimd nor other containers down', async () => {
+    await host.docker('network', 'create', 'kept')
+    const victim = await host.docker('run', '--detach', '--network=kept', IMAGE)
+    const claim = join(host.dataRoot, 'network-plugins/claim')
+    writeFileSync(claim, '{')
+    for (const name of [`sandboxes/${victim}`, 'cluster-network', 'flows-to-end', 'tunnel-keys'])
+      writeFileSync(`/proc/${host.host.pid}/root/run/essaimd/${name}.json`, '{')
+    await using faults = await restartWith(always(/ open .*(networks\.json|own-address|replication\.json)$/))
+    await warns(/the state of replicated volumes is quarantined/)
+    await warns(/an allocation of a network plugin is quarantined/)
+    await faults.stop()
+    rmSync(claim)
+    await heals()
+    await eventually('the status', async () => (await readStatus()).includes('has lost its networks'))
+    // Its address is free again, so it must not be in use.
+    assert.doesNotMatch(await host.docker('exec', victim, 'cat', '/proc/net/dev'), /eth0/)
+    await host.docker('run', '--rm', '--network=kept', IMAGE, 'true')
+    await host.docker('rm', '--force', victim)
+    assert.doesNotMatch(await readWarnings(), /has lost its networks/)
+    await assertDbIsUntouched()
+  })
+
   test('a container is thawed after a backup, although the freezer can be neither read nor written for a while', async () => {
     const freezer = `.*${db}/(freezer\\.state|cgroup\\.(freeze|events))$`
     await using faults = await inject({ ...always(new RegExp(` read ${freezer}`)), spreadsTo: new RegExp(freezer) })

@@ -8,6 +8,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { Lazy } from '../../shared/base/lazy.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { CONDITIONS, isDiskFailure, type KnownCondition } from '../../shared/causes/conditions.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
@@ -96,7 +97,7 @@ class ClusterStatus {
   #reports: { untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
   /** As the manager has last listed them. They get the alert about a disk that blocks it. */
   #targets: readonly AlertTarget[] = []
-  #alerts: { readonly nodeId: string; readonly value: Promise<Alerts> } | undefined
+  #alerts: { readonly nodeId: string; readonly value: Lazy<Alerts> } | undefined
 
   constructor(basics: Basics, needs: StatusNeeds) {
     this.#basics = basics
@@ -164,15 +165,16 @@ class ClusterStatus {
     const isManager = this.#needs.swarm.status().manager || this.#listDiskFailures().length > 0
     if (nodeId === undefined || clusterId === undefined || !isManager)
       throw unavailable('not-a-manager', 'only managers send alerts: ask one of them')
-    if (this.#alerts?.nodeId !== nodeId) this.#alerts = { nodeId, value: this.#loadAlerts(nodeId, clusterId) }
-    return this.#alerts.value
+    if (this.#alerts?.nodeId !== nodeId)
+      this.#alerts = { nodeId, value: new Lazy(() => this.#loadAlerts(nodeId, clusterId)) }
+    return this.#alerts.value.load()
   }
 
   /** Without targets, nobody ends the open alerts. A later target must not get them. */
   async forgetAlerts(): Promise<void> {
     const loaded = this.#alerts
     this.#alerts = undefined
-    await (await loaded?.value)?.copies.removeFile()
+    await (await loaded?.value.ifLoaded())?.copies.removeFile()
   }
 
   async #loadAlerts(nodeId: string, clusterId: string): Promise<Alerts> {

@@ -1,12 +1,12 @@
 /** The replicated volumes that this node owns or keeps a copy of, with the file that remembers them. */
-import { readFileSync } from 'node:fs'
 import type { Replication } from '../../../proto/gen/objects.ts'
 import type { Renewal } from '../../../proto/gen/replication.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
-import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { messageOf } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
+import { readRecord } from '../../shared/base/read-state.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { VolumeMember, type StoredMember } from '../../shared/replication/index.ts'
 
@@ -32,6 +32,11 @@ interface StateFile {
   readonly volumes: readonly (Pick<HeldVolume, 'id' | 'name' | 'dataId'> & { readonly stored: StoredMember })[]
 }
 
+function parseStateFile(text: string): StateFile | undefined {
+  const state = JSON.parse(text) as StateFile
+  return state.volumes.every(({ stored }) => Array.isArray(stored.record.copies)) ? state : undefined
+}
+
 type Components = Pick<ReplicationComponents, 'clock' | 'logger' | 'disk'>
 
 export class Holdings {
@@ -45,22 +50,20 @@ export class Holdings {
   /** Why the last write has failed. '' if it has not. Until the next one, this node confirms no new record. */
   problem = ''
 
-  /** Reads the file. Ignores it if the node has joined with another id since. */
+  /**
+   * Reads the file. Ignores it if the node has joined with another id since, or if it is corrupt: the leader sends the
+   * records again, and `VolumeMember.initial` assumes the worst about earlier promises.
+   *
+   * @throws the system's error
+   */
   constructor(components: Components, options: { readonly file: string; readonly nodeId: string }) {
     this.#components = components
     this.#file = options.file
     this.nodeId = options.nodeId
-    try {
-      const state = JSON.parse(readFileSync(this.#file, 'utf8')) as StateFile
-      if (state.nodeId !== this.nodeId) return
-      for (const { stored, ...fields } of state.volumes) this.#add(fields, stored).member.markSaved(stored)
-    } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return
-      components.logger.error(
-        { file: this.#file, error: messageOf(error) },
-        'cannot read the state of replicated volumes',
-      )
-    }
+    const { state, value } = readRecord(this.#file, parseStateFile)
+    if (state === 'corrupt') components.logger.error({ file: this.#file }, 'the state of replicated volumes is corrupt')
+    if (value?.nodeId !== this.nodeId) return
+    for (const { stored, ...fields } of value.volumes) this.#add(fields, stored).member.markSaved(stored)
   }
 
   #add(fields: Pick<HeldVolume, 'id' | 'name' | 'dataId'>, stored: StoredMember): HeldVolume {

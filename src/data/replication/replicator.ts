@@ -5,6 +5,7 @@ import { endsWithin } from '../../shared/base/clock.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { VolumeDriver } from '../../runtime/volume/driver.ts'
+import { quarantined, RecordQuarantine } from '../../shared/base/quarantine.ts'
 import { WriteProbe } from '../../shared/base/write-probe.ts'
 import type { VolumeExtension } from '../../worker/volumes/contract.ts'
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
@@ -22,6 +23,7 @@ import { SnapshotStore } from './snapshot-store.ts'
 const RESTART_LIMIT_MS = 2_000
 /** Time for sending the last changes when the machine shuts down. */
 export const LAST_CHANGES_LIMIT_MS = 60_000
+const STATE_NAME = 'the state of replicated volumes'
 
 export class Replicator {
   readonly driver: VolumeDriver
@@ -32,12 +34,14 @@ export class Replicator {
   readonly #pool: Pool
   readonly #probe: WriteProbe
   readonly #snapshots: SnapshotStore
+  readonly #quarantine: RecordQuarantine
   #session: ReplicationSession | undefined
   #poolProblem = ''
 
   constructor(components: ReplicationComponents, options: PoolOptions) {
     this.#components = components
     this.#stateFile = join(options.dataRoot, 'replication.json')
+    this.#quarantine = new RecordQuarantine(components)
     const pool = new Pool(options)
     this.#pool = pool
     this.#probe = new WriteProbe(components.clock, pool.probeFile)
@@ -62,6 +66,7 @@ export class Replicator {
   }
 
   async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
+    this.#quarantine.stop()
     if (withMachine) await endsWithin(this.#components.clock, LAST_CHANGES_LIMIT_MS, this.#session?.sender.close())
     await this.#session?.stop()
     this.#pool.close()
@@ -74,7 +79,7 @@ export class Replicator {
   /** Call this when the node's agent starts. Leases are renewed from then on, also while no agent runs. */
   join(nodeId: string): void {
     if (this.#session?.holdings.nodeId === nodeId) return
-    void this.#session?.stop()
+    void this.leave()
     const options = {
       nodeId,
       stateFile: this.#stateFile,
@@ -82,12 +87,18 @@ export class Replicator {
       probe: this.#probe,
       snapshots: this.#snapshots,
     }
-    this.#session = new ReplicationSession(this.#components, options)
-    this.#session.start()
+    const path = this.#stateFile
+    this.#quarantine.load(path, { name: STATE_NAME, path, fix: 'delete it' }, () => {
+      this.#session = new ReplicationSession(this.#components, options)
+      this.#session.start()
+      // Volumes may have been assigned meanwhile.
+      if (this.#quarantine.has(path)) this.#session.leases.kick()
+    })
   }
 
   /** Volumes and copies stay in the pool: one of them may be the last. */
   async leave(): Promise<void> {
+    this.#quarantine.delete(this.#stateFile)
     const session = this.#session
     this.#session = undefined
     await session?.stop()
@@ -163,6 +174,7 @@ export class Replicator {
   warnings(): readonly string[] {
     const problem = this.#pool.isOpen ? this.#session?.spaceProblem : this.#poolProblem
     return [
+      ...this.#quarantine.warnings(),
       ...(problem ? [`replicated volumes: ${problem}`] : []),
       ...(this.#session?.leases.paused ?? []).map(
         (name) =>
@@ -174,6 +186,7 @@ export class Replicator {
 
   #need(): ReplicationSession {
     if (this.#session !== undefined) return this.#session
+    if (this.#quarantine.has(this.#stateFile)) throw quarantined(STATE_NAME)
     throw unavailable('no-swarm', 'this node has not connected to its swarm yet')
   }
 }

@@ -58,10 +58,10 @@ export function writeWithSpareSync(path: string, text: string): void {
  * or missing spare from the file. If a user or an earlier version has changed the file, its stamp differs from the
  * spare's. The spare is then renewed, but only from a file that `isValid` accepts.
  *
- * @throws the system's error if the file cannot be read
+ * @throws the system's error if neither the file nor a current spare can be read
  */
 export function readWithSpare(path: string, isValid: (text: string) => boolean = isJsonDocument): string | undefined {
-  const file = readVersion(path)
+  const file = readVersionOrSpare(path)
   if (file === undefined) return undefined
   const isFileValid = isValid(file.text)
   let spare: FileVersion | undefined
@@ -93,6 +93,16 @@ const isJsonDocument = (text: string): boolean => unlessMalformed((): unknown =>
 export async function removeWithSpare(path: string): Promise<void> {
   await rm(spareOf(path), { force: true })
   await rm(path, { force: true })
+}
+
+function readVersionOrSpare(path: string): FileVersion | undefined {
+  try {
+    return readVersion(path)
+  } catch (error) {
+    const spare = readSpare(path)
+    if (spare?.stamp === formatStamp(statSync(path, { bigint: true }))) return spare
+    throw error
+  }
 }
 
 function readVersion(path: string): FileVersion | undefined {

@@ -5,11 +5,14 @@
  * The same list serves a normal removal, a creation that failed halfway, and the cleanup after a crash or a reboot. It is
  * on disk, one file per network or endpoint, until the plugins have received all its calls.
  */
-import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Clock } from '../../../shared/base/clock.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../../../shared/base/durable-file.ts'
-import { hasCode, messageOf } from '../../../shared/base/errors.ts'
+import { hasCode } from '../../../shared/base/errors.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { RecordQuarantine, requireIntact } from '../../../shared/base/quarantine.ts'
+import { readRecord } from '../../../shared/base/read-state.ts'
 import { callPlugin } from '../call.ts'
 import type { PluginDirectory } from '../directory.ts'
 import { nothing } from '../shape.ts'
@@ -44,12 +47,19 @@ export type Defer = (release: ClaimRelease) => void
 /** A plugin that hangs delays the stop of a container by this time. */
 const RELEASE_TIMEOUT_MS = 10_000
 
+function parseClaim(text: string): Claim | undefined {
+  const claim = JSON.parse(text) as Claim
+  return Array.isArray(claim.releases) ? claim : undefined
+}
+
 export class Claims {
+  readonly quarantine: RecordQuarantine
   readonly #folder: string
   readonly #logger: Logger
   readonly #claims = new Map<string, Claim>()
 
-  constructor(folder: string, logger: Logger) {
+  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }, folder: string) {
+    this.quarantine = new RecordQuarantine({ clock, logger })
     this.#folder = folder
     this.#logger = logger
   }
@@ -58,12 +68,17 @@ export class Claims {
     mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
     removeUnfinishedSync(this.#folder)
     for (const id of readdirSync(this.#folder)) {
-      try {
-        this.#claims.set(id, JSON.parse(readFileSync(join(this.#folder, id), 'utf8')) as Claim)
-      } catch (error) {
-        this.#logger.error({ id, error: messageOf(error) }, 'cannot read a record of a network plugin')
-      }
+      const path = join(this.#folder, id)
+      const fix = 'delete it, which may leave an address allocated in the plugin'
+      this.quarantine.load(id, { name: 'an allocation of a network plugin', path, fix }, () => {
+        const claim = requireIntact(readRecord(path, parseClaim))
+        if (claim !== undefined) this.#claims.set(id, claim)
+      })
     }
+  }
+
+  get isEveryClaimKnown(): boolean {
+    return this.quarantine.keys().length === 0
   }
 
   /** Returns endpoints before networks, which is the order of release. */

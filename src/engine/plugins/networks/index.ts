@@ -13,6 +13,7 @@ import { hasCode, invalidArgument, messageOf, notFound, unavailable } from '../.
 import { newLocalId } from '../../../shared/base/ids.ts'
 import { KeyedQueue } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { quarantined } from '../../../shared/base/quarantine.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
 import type {
   EndpointRequest,
@@ -21,6 +22,7 @@ import type {
   NetworkDefinition,
   NetworkPlane,
   HostPortBinding,
+  PlaneNotice,
   SandboxRequest,
   SandboxState,
 } from '../../../overlay/contract.ts'
@@ -69,7 +71,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     reaches: plane.reaches.bind(plane),
     onLookup: plane.onLookup.bind(plane),
     onProgrammed: plane.onProgrammed.bind(plane),
-    notices: plane.notices.bind(plane),
+    notices: () => [...plane.notices(), ...plugins.notices()],
     tunnelKey: plane.tunnelKey.bind(plane),
     hostAddresses: plane.hostAddresses.bind(plane),
     localSubnets: plane.localSubnets.bind(plane),
@@ -96,7 +98,7 @@ class NetworkPlugins {
     this.#plane = components.plane
     this.#logger = components.logger
     this.#directory = components.directory
-    this.#claims = new Claims(folder, components.logger)
+    this.#claims = new Claims(components, folder)
     this.#loop = new ReconcileLoop(components, {
       failed: 'cannot send pending releases to network plugins; retrying',
       round: async (signal) => {
@@ -111,7 +113,12 @@ class NetworkPlugins {
   }
 
   stop(): Promise<void> {
+    this.#claims.quarantine.stop()
     return this.#loop.stop()
+  }
+
+  notices(): readonly PlaneNotice[] {
+    return this.#claims.quarantine.warnings().map((message) => ({ code: 'record-quarantined', message }))
   }
 
   async createNetwork(asked: NetworkRequest): Promise<NetworkDefinition> {
@@ -237,6 +244,7 @@ class NetworkPlugins {
     return this.#queue.run(`instance ${id}`, async () => {
       // Wait for a release that has already started. No new release can start, because an endpoint now has a claim.
       const held = await this.#queue.run(id, async () => this.#claims.all().find((claim) => claim.id === id))
+      if (this.#claims.quarantine.has(id)) throw quarantined(`network ${network.name}`)
       if (held?.isComplete === true && held.subnets === subnets) return
       if (held !== undefined)
         throw unavailable(
@@ -263,6 +271,7 @@ class NetworkPlugins {
       if (!this.#claims.all().includes(claim)) return true
       if (this.#creating.has(claim) || (exists && claim.isComplete)) return true
       // A plugin would refuse to delete a network before its endpoints.
+      if (containerId === undefined && !this.#claims.isEveryClaimKnown) return false
       if (this.#claims.all().some((other) => other.networkId === id && other !== claim)) return false
       try {
         if (exists)
@@ -287,6 +296,8 @@ class NetworkPlugins {
     const plugin = new IpamPlugin(this.#directory(), ipam, defer)
     await this.#queue.run(ipam.driver, async () => {
       if (this.#replayed.has(ipam.driver)) return
+      // The plugin would assign an address again that the replay leaves out.
+      if (!this.#claims.isEveryClaimKnown) throw quarantined('an allocation of a network plugin')
       await plugin.replay(
         this.#claims
           .all()
