@@ -67,7 +67,8 @@ export class CheckedClock {
     this.#readAtMs += elapsedMs
     this.#jumpMs = wallMs - this.#record.expectedMs
     const datesMs = [wallMs, Math.floor(this.#record.expectedMs)]
-    return { earliestMs: Math.min(...datesMs), latestMs: Math.max(...datesMs), isSetBack: this.#jumpMs < 0 }
+    const isSetBack = this.#jumpMs < 0 || wallMs < FIRST_POSSIBLE_DATE_MS
+    return { earliestMs: Math.min(...datesMs), latestMs: Math.max(...datesMs), isSetBack }
   }
 
   #save(): Promise<void> {

@@ -1,6 +1,8 @@
 /** The access logs of a node: one file of JSON lines for each service or container, and one for each stack. */
-import { appendFile, mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { appendFile, mkdir, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { DateRange } from '../shared/base/clock.ts'
+import { isImpossibleDate } from '../shared/base/dates.ts'
 import { ignoreErrno, messageOf, unlessMalformed } from '../shared/base/errors.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -43,11 +45,13 @@ export class AccessLog {
     })
   }
 
-  deleteOld(wallMs: number): Promise<void> {
+  deleteOld(date: DateRange): Promise<void> {
     return this.#queue.run(async () => {
       for (const name of (await unlessMissing(readdir(this.#folder))) ?? []) {
         const file = join(this.#folder, name)
-        if (wallMs - (await stat(file)).mtimeMs > RETENTION_MS) await rm(file)
+        const { mtimeMs } = await stat(file)
+        if (isImpossibleDate(mtimeMs, date)) await utimes(file, date.latestMs / 1_000, date.latestMs / 1_000)
+        else if (date.earliestMs - mtimeMs > RETENTION_MS) await rm(file)
       }
     })
   }

@@ -128,7 +128,7 @@ export class HttpProxy implements AssignedProxy {
     this.#logCleaning = new ReconcileLoop(components, {
       failed: 'old access logs cannot be deleted',
       periodMs: LOG_CLEANING_PERIOD_MS,
-      round: () => this.accessLog.deleteOld(readDate(clock).earliestMs),
+      round: () => this.accessLog.deleteOld(readDate(clock)),
     })
     this.#unsubscribe = engine.events(({ Actor }) => {
       if (mayHaveRoutes(Actor.Attributes) || this.#containers.has(Actor.ID)) this.#checkNow()

@@ -111,6 +111,13 @@ scenario('after the correction, new objects have real dates', async () => {
   assert(isReal(CreatedAt), CreatedAt)
 })
 
+scenario('after the correction, the history has real dates', async () => {
+  await eventually('real dates', async () => {
+    const dates = JSON.stringify((await host.api('GET', '/history')).body).match(/(?<="Time":")[^"]+/g)
+    return dates?.every(isReal)
+  })
+})
+
 scenario('users can log in once a manager that has started in 1970 has the right date', async () => {
   await host.killDaemon('SIGTERM')
   const logLength = host.log().length

@@ -1,6 +1,7 @@
 /** Finds the host folders of bind mounts, which other containers may have replaced with links. */
 import { resolve } from 'node:path'
 import { checkLink, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
+import { readDate } from '../../shared/base/dates.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
@@ -52,7 +53,7 @@ export async function rememberFolders({ formerFolders, options }: EngineContext,
   const anonymous = container.mounts.filter((mount) => mount.anonymous).map(({ source }) => source)
   const { writable, readOnly } = foldersOf(container)
   const named = writable.filter((folder) => !anonymous.includes(folder))
-  await formerFolders.add({ writable: named, readOnly }, options.clock.wallMs())
+  await formerFolders.add({ writable: named, readOnly }, readDate(options.clock).latestMs)
 }
 
 function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[] {

@@ -168,7 +168,7 @@ export class HealthMonitor {
 
   #record(container: Container, before: Health, after: Health): void {
     container.progress.health = after
-    // The write is synchronous. If each good probe made one, a hung disk would soon block the main thread.
+    // A healthy container causes no writes.
     if (after.Status !== before.Status || after.FailingStreak !== before.FailingStreak)
       void this.#context.records.note(container.record)
     if (after.Status !== before.Status) this.#context.events.container(container, `health_status: ${after.Status}`)

@@ -5,7 +5,8 @@ import type { RemoveAccessRequest, RemovedAccess, UserCaller } from '../../../pr
 import type { Credential, StoredUser, StoredUser_Certificate as Certificate } from '../../../proto/gen/objects.ts'
 import { credentialOfKey, describeCredential, isLasting, nameOf, refusal, toKeyId } from '../../shared/access/index.ts'
 import { withoutCredentials, type HeldCredential } from '../../shared/access/index.ts'
-import { readDate } from '../../shared/base/dates.ts'
+import type { DateRange } from '../../shared/base/clock.ts'
+import { readDate, toPossibleDates } from '../../shared/base/dates.ts'
 import { failedPrecondition, invalidArgument, unlessMalformed } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { signApiLeaf } from '../ca/authority.ts'
@@ -31,9 +32,10 @@ export function keyHandlers(parts: ControlParts) {
         const key = user?.certificates.find(({ fingerprint, next }) => [fingerprint, next?.fingerprint].includes(proof))
         if (user === undefined || key === undefined) return
         const current = key.next?.fingerprint === proof ? key.next : key
-        const used = { ...current, credential: { ...credentialOfKey(key), usedAtMs: systemClock.wallMs() } }
+        const credential = { ...credentialOfKey(key), usedAtMs: systemClock.wallMs() }
+        const used = withRealDates({ ...current, credential }, readDate(systemClock))
         view.update('user', { ...user, certificates: user.certificates.map((each) => (each === key ? used : each)) })
-        if (current !== key) changeSettings(view)
+        if (current !== key || used.notAfterMs !== key.notAfterMs) changeSettings(view)
       })
       return {}
     },
@@ -66,6 +68,18 @@ export function keyHandlers(parts: ControlParts) {
         changeSettings(view)
         return { descriptions: removed.map(describeCredential) }
       }),
+  }
+}
+
+/** A key that was made while the clock was ahead would last too long. Its lifetime begins now instead. */
+function withRealDates(key: Certificate, date: DateRange): Certificate {
+  const credential = credentialOfKey(key)
+  if (credential.createdAtMs <= toPossibleDates(date).lastMs) return key
+  const errorMs = credential.createdAtMs - date.latestMs
+  return {
+    ...key,
+    notAfterMs: Math.min(key.notAfterMs, date.latestMs + credential.keyLifeMs, credential.lastDateMs - errorMs),
+    credential: { ...credential, createdAtMs: date.latestMs, lastDateMs: credential.lastDateMs - errorMs },
   }
 }
 

@@ -7,6 +7,7 @@ import type { MachineOrders, MachineReports, MaintenanceChange } from '../../../
 import type { RebootForecast, RebootForecastRequest } from '../../../proto/gen/maintenance.ts'
 import { Maintenance, type Cluster } from '../../../proto/gen/objects.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { describeMaintenance } from '../../shared/problems/index.ts'
@@ -17,6 +18,9 @@ import { planMaintenance } from './plan.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
 import type { SampleFeed } from '../usage.ts'
 
+/** A smaller step does not matter for timeouts of minutes. */
+const MIN_JUMP_MS = 5_000
+
 interface MaintenanceComponents {
   readonly store: Store
   readonly random: Random
@@ -25,6 +29,7 @@ interface MaintenanceComponents {
 }
 
 export function createMaintenanceHandlers({ store, random, raft, usage }: MaintenanceComponents) {
+  const findLastJump = watchJumps(store.clock)
   const change = (edit: (cluster: Cluster) => Maintenance): Promise<Maintenance> =>
     store.update((view) => {
       const cluster = view.cluster()
@@ -42,10 +47,8 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
         const before = cluster?.maintenance
         if (!cluster || !before || !isOpen(before.state)) return { id: '', orders: {} }
         const own = reports.filter(({ id }) => id === before.id)
-        const { record, orders } = planMaintenance(
-          before,
-          readFacts(view, raft.status().members, own, store.clock.wallMs()),
-        )
+        const facts = readFacts(view, raft.status().members, own, store.clock.wallMs())
+        const { record, orders } = planMaintenance(before, { ...facts, jumpedAtMs: findLastJump() })
         write(view, cluster, record)
         return { id: record.id, orders }
       }),
@@ -66,6 +69,22 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
       ])
       return { interruptions }
     },
+  }
+}
+
+/**
+ * Returns a function that returns when the clock was last seen to jump forward. Its first call counts as a jump, because
+ * the previous leader may have had another date.
+ */
+function watchJumps(clock: Clock): () => number {
+  let offsetMs = -Infinity
+  let jumpedAtMs = 0
+  return () => {
+    const nowMs = clock.wallMs()
+    const previousOffsetMs = offsetMs
+    offsetMs = nowMs - clock.monotonicMs()
+    if (offsetMs - previousOffsetMs > MIN_JUMP_MS) jumpedAtMs = nowMs
+    return jumpedAtMs
   }
 }
 

@@ -20,6 +20,8 @@ export interface NodeHealth {
 
 export interface MaintenanceFacts {
   readonly nowMs: number
+  /** When the store's clock has last jumped forward. Timeouts begin again at that time. */
+  readonly jumpedAtMs?: number
   readonly nodes: ReadonlyMap<string, NodeHealth>
   /** The answers to the last orders, by node id. */
   readonly reports: ReadonlyMap<string, MachineReport>
@@ -79,7 +81,7 @@ function prepare(record: Maintenance, facts: MaintenanceFacts): MaintenanceStep 
   const orders = orderAll(asked, 'prepare')
   if (next !== record) return advance(next, facts, orders)
   const late = `${asked.map(({ hostname }) => hostname).join(', ')} did not get the package in time`
-  return facts.nowMs > record.changedAtMs + PREPARE_TIMEOUT_MS ? fail(record, facts, late) : { record, orders }
+  return elapsedMs(facts, record.changedAtMs) > PREPARE_TIMEOUT_MS ? fail(record, facts, late) : { record, orders }
 }
 
 /** Takes the workers, then the managers, and the leader last, so that there is only one election. */
@@ -117,7 +119,7 @@ function install(record: Maintenance, facts: MaintenanceFacts, member: Member, t
   const seen = record.waiting && ` (${record.waiting})`
   if (hasGoneBack(report)) return fail(record, facts, `on ${hostname}, ${error}${seen}`)
   if (state === 'none') return fail(record, facts, `${hostname} has lost its packages`)
-  if (facts.nowMs > turn.sinceMs + record.timeoutMs + NODE_FIRST_MS)
+  if (elapsedMs(facts, turn.sinceMs) > record.timeoutMs + NODE_FIRST_MS)
     return fail(record, facts, `${hostname} has not become healthy in time${seen}`)
   if (state === 'prepared') {
     const obstacle = findObstacle(record, facts, member)
@@ -142,7 +144,7 @@ function undo(record: Maintenance, facts: MaintenanceFacts, current: Member | un
   if (report === undefined) return { record, orders: { [current.nodeId]: 'report' } }
   const absence = findAbsence(facts, current.nodeId)
   if (report.state === 'undone' && absence === '') return advance(leave(record, current, 'undone'), facts)
-  const isLate = facts.nowMs > record.changedAtMs + record.timeoutMs
+  const isLate = elapsedMs(facts, record.changedAtMs) > record.timeoutMs
   if (isLate && next && !findAbsence(facts, next.nodeId)) return take(next)
   if (report.state === 'none') {
     const error = [record.error, `${current.hostname} has lost its old package, and keeps its version`]
@@ -157,7 +159,7 @@ function undo(record: Maintenance, facts: MaintenanceFacts, current: Member | un
 /** Once a node has gone, there is no time limit: the next one must never go while it is away. */
 function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, turn: Turn): MaintenanceStep {
   const { nodeId, hostname, state } = member
-  const isLate = facts.nowMs > record.changedAtMs + record.timeoutMs
+  const isLate = elapsedMs(facts, record.changedAtMs) > record.timeoutMs
   const obstacle = findObstacle(record, facts, member)
   if (state === 'emptying') {
     const { eviction, waiting } = facts.evict(turn)
@@ -202,6 +204,9 @@ function rank({ nodes }: MaintenanceFacts, { nodeId }: Member): number {
   const { manager } = nodes.get(nodeId) ?? {}
   return manager === undefined ? 0 : 1 + Number(manager.isLeader)
 }
+
+const elapsedMs = ({ nowMs, jumpedAtMs = 0 }: MaintenanceFacts, sinceMs: number): number =>
+  nowMs - Math.max(sinceMs, jumpedAtMs)
 
 const hasGoneBack = ({ state }: MachineReport): boolean => state === 'undoing' || state === 'undone'
 

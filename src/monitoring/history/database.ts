@@ -4,6 +4,8 @@ import { mkdirSync, renameSync, rmSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import TinyQueue from 'tinyqueue'
+import type { DateRange } from '../../shared/base/clock.ts'
+import { toPossibleDates } from '../../shared/base/dates.ts'
 import {
   MAX_QUERY_BYTES,
   MAX_QUERY_RECORDS,
@@ -131,6 +133,14 @@ export class HistoryDatabase {
       records.push(toRecord(row as unknown as Row))
     }
     return { records: records.reverse(), isTruncated: false }
+  }
+
+  /** Gives the current date to records from a wrong clock. Their sequence numbers keep them in order. */
+  correctDates(date: DateRange): void {
+    const { firstMs, lastMs } = toPossibleDates(date)
+    this.#db
+      .prepare('UPDATE records SET atMs = ? WHERE atMs < ? OR atMs > ?')
+      .run(Math.floor(date.latestMs), firstMs, lastMs)
   }
 
   /** Deletes the records whose time is over. */

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { readDate } from '../../shared/base/dates.ts'
+import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -56,6 +56,7 @@ export class ManagerHistoryStore implements HistoryStore {
   /** When the unsaved records must be written. */
   #dueMs = Infinity
   #nextExpiryMs = 0
+  #lastDateMs = 0
   #nextIdleCheckMs = 0
   #lostRecords = 0
   #lastLossMs = -Infinity
@@ -171,13 +172,18 @@ export class ManagerHistoryStore implements HistoryStore {
     const { clock, peers, manager } = this.#components
     const path = this.#path()
     if (path === undefined) this.#unsaved.length = 0
+    const date = readDate(clock)
+    // After a correction of the clock, records from the future would stay the newest.
+    if (isInFuture(this.#lastDateMs, date.latestMs)) this.#nextExpiryMs = 0
+    this.#lastDateMs = date.latestMs
     if (clock.monotonicMs() >= this.#dueMs) await this.#save()
     const isUsed = path !== undefined && pathExists(path)
     this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
     if (path === undefined) await this.#database?.stop()
     else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {
       this.#remembered.clear()
-      await this.#open().call('expire', readDate(clock).earliestMs)
+      await this.#open().call('correctDates', date)
+      await this.#open().call('expire', date.earliestMs)
       this.#nextExpiryMs = clock.monotonicMs() + EXPIRY_PERIOD_MS
     } else if (clock.monotonicMs() >= this.#nextIdleCheckMs) {
       this.#nextIdleCheckMs = clock.monotonicMs() + IDLE_CHECK_MS

@@ -25,6 +25,20 @@ export const isInFuture = (dateMs: number, nowMs: number, toleranceMs = TOLERANC
 /** Returns the start of a waiting period. A date in the future counts as long ago, so that it delays nothing. */
 export const toWaitStart = (dateMs: number, nowMs: number): number => (isInFuture(dateMs, nowMs) ? 0 : dateMs)
 
+/** Returns the dates that data from any node can have. Others come from a wrong clock. */
+export function toPossibleDates(now: DateRange): { readonly firstMs: number; readonly lastMs: number } {
+  return {
+    firstMs: now.latestMs >= FIRST_POSSIBLE_DATE_MS ? FIRST_POSSIBLE_DATE_MS : -Infinity,
+    lastMs: now.isSetBack ? Infinity : now.latestMs + CLOCK_SKEW_MS,
+  }
+}
+
+/** Returns true for a date that would make its data expire decades early, or late. Replace it with `latestMs`. */
+export function isImpossibleDate(dateMs: number, now: DateRange): boolean {
+  const { firstMs, lastMs } = toPossibleDates(now)
+  return dateMs < firstMs || dateMs > lastMs
+}
+
 /**
  * Moves the dates of a series that are in the future to before now. They keep their order and, where possible, their
  * distances. No date becomes earlier than the true one, so a restore to a given time never gets later writes.

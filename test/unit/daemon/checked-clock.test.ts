@@ -77,3 +77,9 @@ test('dates in the future keep their order and distances when they are corrected
   assert.deepEqual(correctDates(datesMs, date), [DAY_MS, 3 * DAY_MS - 1, 5 * DAY_MS - 1])
   assert.deepEqual(correctDates(datesMs, { ...date, isSetBack: true }), datesMs)
 })
+
+test('a node that knows no date but 1970 moves no date there', (t) => {
+  const { time, boot } = setUp(t)
+  time.errorMs = DAY_MS - START_MS
+  assert.deepEqual(correctDates([START_MS], readDate(boot().clock)), [START_MS])
+})

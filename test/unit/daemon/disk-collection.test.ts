@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { tmpdir } from 'node:os'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
@@ -176,7 +177,12 @@ for (const [percent, left] of [
       packOldest: () => false,
       removeOldest: async () => false,
     }
-    registerSpareImages(collection, { engine, images: { spare, removeOldestOfTasks: async () => undefined }, clock })
+    registerSpareImages(collection, {
+      engine,
+      images: { spare, removeOldestOfTasks: async () => undefined },
+      clock,
+      dataRoot: tmpdir(),
+    })
     await collection.run()
     assert.deepEqual([...minutesAgo.keys()], left)
   })

@@ -15,6 +15,7 @@ import { forecastReboot, readFacts } from '../../../src/manager/machines/facts.t
 import { createMaintenanceHandlers } from '../../../src/manager/machines/index.ts'
 import { holdsLevel } from '../../../src/manager/membership/role-plan.ts'
 import type { RaftNode } from '../../../src/manager/raft/contract.ts'
+import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 import { ManualClock, memoryStore } from './control/cluster.ts'
 import { node, service, storeWith, task, volume, type World } from './volumes/world.ts'
 
@@ -407,4 +408,13 @@ test('the forecast says that a task does not return to a paused node', async () 
     forecastReboot(draft, draft.get('node', 'a')!, { samples: new Map(), nowMs: 1e6, random: systemRandom }),
   )
   assert.match(found?.effect ?? '', /until you activate the node/)
+})
+
+test('a clock that jumps forward at every step times out neither an upgrade nor a reboot', async () => {
+  for (const upgrade of [{ trial: false }, undefined]) {
+    const sim = new Simulation(3, 1)
+    await sim.start(upgrade)
+    const { state, error } = await sim.run([], () => void jumpClock(sim.clock, YEAR_MS))
+    assert.deepEqual([state, error], ['done', ''])
+  }
 })

@@ -13,6 +13,7 @@ import { ProjectFiles } from '../../../src/cli/stack/project-files.ts'
 import { FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
 import { Checkouts } from '../../../src/stacks/images/checkout.ts'
 import { readPack } from '../../../src/stacks/file-trees/transfer.ts'
+import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 
 const root = fs.mkdtempSync(join(tmpdir(), 'file-trees-'))
 after(() => fs.rmSync(root, { recursive: true }))
@@ -254,4 +255,16 @@ test('a shipped file can be read by every user of a container', async () => {
     await new ProjectFiles().add({ path, kind: 'file', ignore: '' }),
     await new LocalTrees().addFolder(expected, ALL),
   )
+})
+
+test('uploads survive a clock that shows 1970, and then next year', async () => {
+  const clock = systemClock()
+  const store = new FileStore({ root: newFolder(), clock, roomBytes: async () => 1 << 30 })
+  {
+    using _behind = jumpClock(clock, HOUR_MS - Date.now())
+    await upload(store.of('shop'), write({ a: 'one' }))
+  }
+  using _ahead = jumpClock(clock, YEAR_MS)
+  await store.collect(['shop'])
+  assert.equal(store.of('shop').sizeOf(digestOf('one')), 3)
 })

@@ -104,8 +104,8 @@ export class LogArchive {
   async #tidy(limits: ArchiveLimits, signal: AbortSignal): Promise<void> {
     let last: JobReport = {}
     const { clock, jobs } = this.#components
-    const dateMs = readDate(clock).earliestMs
-    const job = jobs.start({ kind: 'tidy', folder: this.folder, limits: { ...limits, dateMs } }, signal)
+    const date = readDate(clock)
+    const job = jobs.start({ kind: 'tidy', folder: this.folder, limits: { ...limits, date } }, signal)
     for await (const report of readJsonLines<JobReport>(job.output)) {
       if (report.problem !== undefined) throw new Error(report.problem)
       last = { ...last, ...report }

@@ -1,6 +1,7 @@
 /** What the API, the manager, the nodes and their processes tell each other. Times are as `LogLineJson.Time`. */
 import type { LogLineJson, LogSearchMessage, LogServices } from '../../../shared/api-types/logs.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
+import type { DateRange } from '../../../shared/base/clock.ts'
 
 export interface LineFilter {
   /** The beginning of a task's id. */
@@ -96,7 +97,7 @@ export interface ArchiveLimits {
   readonly maxBytes: number
   readonly maxAgeMs: number
   /** The date at which ages are measured, because only essaimd notices jumps of the clock. Defaults to now. */
-  readonly dateMs?: number
+  readonly date?: DateRange
 }
 
 /** The first line of a process's input. A `match` job then gets one list of texts per line. */

@@ -3,7 +3,8 @@ import { statSync } from 'node:fs'
 import { open, rename, rm, rmdir, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { bestEffort } from '../../../shared/base/best-effort.ts'
-import type { Clock } from '../../../shared/base/clock.ts'
+import type { Clock, DateRange } from '../../../shared/base/clock.ts'
+import { isImpossibleDate, readDate } from '../../../shared/base/dates.ts'
 import { ignoreErrno } from '../../../shared/base/errors.ts'
 import { compressFile } from './blocks.ts'
 import type { ArchiveLimits } from './contract.ts'
@@ -26,14 +27,15 @@ interface FoundFile extends KeptFile {
 
 /** Returns the number of files that are left to compress. It can be killed at any moment. */
 export async function tidy(archive: string, limits: ArchiveLimits, clock: Clock): Promise<number> {
+  const { date = readDate(clock) } = limits
   if (limits.yieldBytes !== undefined) {
-    await deleteFiles(archive, limits, clock)
+    await deleteFiles(archive, limits, date)
     return 0
   }
   const untilMs = clock.monotonicMs() + MAX_COMPRESS_MS
   let postponed = 0
   // Deleting comes first only on a full disk, because a file that is not compressed yet counts with its whole size.
-  if ((await measureRoom(archive)) < 0) await deleteFiles(archive, limits, clock)
+  if ((await measureRoom(archive)) < 0) await deleteFiles(archive, limits, date)
   for (const file of await listFiles(archive)) {
     const { segment, bytes, lastMs, path } = file
     if (segment === undefined) await rm(path, { force: true, recursive: true })
@@ -41,7 +43,7 @@ export async function tidy(archive: string, limits: ArchiveLimits, clock: Clock)
     else if (Math.abs(clock.wallMs() - lastMs) < SETTLE_MS || clock.monotonicMs() > untilMs) postponed += 1
     else await compress(file, segment)
   }
-  await deleteFiles(archive, limits, clock)
+  await deleteFiles(archive, limits, date)
   return postponed
 }
 
@@ -76,16 +78,24 @@ async function compress({ folder, path, lastMs }: FoundFile, segment: LogSegment
   await rm(path)
 }
 
+/** The retention of a file from a wrong clock begins now. */
+async function correctDate(file: FoundFile, date: DateRange): Promise<FoundFile> {
+  if (!isImpossibleDate(file.lastMs, date)) return file
+  const now = new Date(date.latestMs)
+  await bestEffort('correct the date of a log', () => utimes(file.path, now, now))
+  return { ...file, lastMs: date.latestMs }
+}
+
 async function deleteFiles(
   archive: string,
-  { maxBytes, maxAgeMs, dateMs, yieldBytes = 0 }: ArchiveLimits,
-  clock: Clock,
+  { maxBytes, maxAgeMs, yieldBytes = 0 }: ArchiveLimits,
+  date: DateRange,
 ): Promise<void> {
-  const files = await listFiles(archive)
+  const files = await Promise.all((await listFiles(archive)).map((file) => correctDate(file, date)))
   const usedBytes = files.reduce((sum, { bytes }) => sum + Math.max(bytes, MIN_FILE_BYTES), 0)
   const limits = {
     maxBytes: Math.min(maxBytes, usedBytes - yieldBytes, usedBytes + (await measureRoom(archive))),
-    oldestMs: (dateMs ?? clock.wallMs()) - maxAgeMs,
+    oldestMs: date.earliestMs - maxAgeMs,
   }
   const deleted = planDeletions(files, limits)
   for (const { path } of deleted) await rm(path, { force: true, recursive: true })

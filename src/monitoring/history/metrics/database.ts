@@ -5,6 +5,8 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import type { DateRange } from '../../../shared/base/clock.ts'
+import { toPossibleDates } from '../../../shared/base/dates.ts'
 import { pathExists } from '../../../shared/base/read-state.ts'
 import { enableShrinking, isDamage } from '../sqlite.ts'
 import { AT, COLUMNS, type Sample } from './samples.ts'
@@ -47,14 +49,14 @@ export class MetricsDatabase {
   }
 
   /** Adds the samples to each tier, and deletes what is too old. If a tier fails, the others still get them. */
-  add(source: Source, samples: readonly Sample[], room: DiskRoom): void {
+  add(source: Source, samples: readonly Sample[], room: DiskRoom, date = dateOf(samples)): void {
     mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
     const errors: unknown[] = []
     for (const tier of TIERS[source]) {
       const givesWay = (source === 'copy' || tier === TIERS.own[0]) && room !== 'enough'
       try {
         if (givesWay && room === 'none') this.#remove(tier)
-        else this.#use(tier, (db) => write(db, givesWay ? { ...tier, keepMs: HOUR_MS } : tier, samples))
+        else this.#use(tier, (db) => write(db, givesWay ? { ...tier, keepMs: HOUR_MS } : tier, samples, date))
       } catch (error) {
         errors.push(error)
       }
@@ -101,8 +103,14 @@ export class MetricsDatabase {
   }
 }
 
+/** Returns the date of the newest sample. */
+function dateOf(samples: readonly Sample[]): DateRange {
+  const nowMs = samples.at(-1)?.startMs ?? 0
+  return { earliestMs: nowMs, latestMs: nowMs, isSetBack: false }
+}
+
 /** Closing the file rolls a failed transaction back. */
-function write(db: DatabaseSync, tier: Tier, samples: readonly Sample[]): void {
+function write(db: DatabaseSync, tier: Tier, samples: readonly Sample[], date: DateRange): void {
   const addNode = db.prepare(ADD_NODE)
   const addStep = db.prepare(ADD_STEP)
   const renewSeries = db.prepare(RENEW_SERIES)
@@ -119,21 +127,25 @@ function write(db: DatabaseSync, tier: Tier, samples: readonly Sample[]): void {
       if (series !== undefined) addAmounts.run(node, step, series, ...COLUMNS.map((_, index) => amounts[index] ?? 0))
     }
   }
-  expire(db, tier, samples)
+  expire(db, tier, samples, date)
   db.exec('COMMIT')
 }
 
-function expire(db: DatabaseSync, { stepMs, keepMs }: Tier, samples: readonly Sample[]): void {
-  const newestExpired = db.prepare('SELECT step FROM steps WHERE node = ? ORDER BY step DESC LIMIT 1 OFFSET ?')
+function expire(db: DatabaseSync, { stepMs, keepMs }: Tier, samples: readonly Sample[], date: DateRange): void {
+  const newestExpired = db.prepare(
+    'SELECT step FROM steps WHERE node = ? AND step <= ? ORDER BY step DESC LIMIT 1 OFFSET ?',
+  )
   const removals = [
     db.prepare('DELETE FROM amounts WHERE node = ? AND step <= ?'),
     db.prepare('DELETE FROM steps WHERE node = ? AND step <= ?'),
     db.prepare('DELETE FROM series WHERE node = ? AND lastStep <= ?'),
   ]
+  // Samples from a clock that was ahead would count as the newest, and displace the real ones.
+  const lastStep = toPossibleDates(date).lastMs / stepMs
   const measured = new Set(samples.map(({ nodeId }) => nodeId))
-  const forgottenStep = Math.floor(((samples[0]?.startMs ?? 0) - RETENTION_MS) / stepMs)
+  const forgottenStep = Math.floor((date.earliestMs - RETENTION_MS) / stepMs)
   for (const { id, nodeId } of db.prepare('SELECT * FROM nodes').all() as { id: number; nodeId: string }[]) {
-    const step = measured.has(nodeId) ? newestExpired.get(id, keepMs / stepMs)?.['step'] : forgottenStep
+    const step = measured.has(nodeId) ? newestExpired.get(id, lastStep, keepMs / stepMs)?.['step'] : forgottenStep
     if (step !== undefined) for (const removal of removals) removal.run(id, step)
   }
 }

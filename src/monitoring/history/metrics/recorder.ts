@@ -1,6 +1,7 @@
 /** Measures this node, stores the samples, and answers the managers. On a manager, it also keeps the copy of all nodes. */
 import { rm } from 'node:fs/promises'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
+import { readDate } from '../../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../../shared/base/errors.ts'
 import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
@@ -172,7 +173,7 @@ export class MetricsRecorder {
   async #write(source: Source, samples: readonly Sample[]): Promise<void> {
     if (samples.length === 0 || this.#components.node() === undefined) return
     try {
-      await this.#open().call('add', source, samples, this.#components.room())
+      await this.#open().call('add', source, samples, this.#components.room(), readDate(this.#components.clock))
       if (source === 'own') this.#failures = []
     } catch (error) {
       this.#fail(error)

@@ -36,6 +36,11 @@ const issued = { accountId: account.id, notBeforeMs: NOW_MS, notAfterMs: NOW_MS 
 const none = wanting([])
 const CASES: readonly (readonly [string, Partial<PlanInput>, string])[] = [
   ['the authority is not contacted before a name needs it', { account: undefined, wanted: none }, ''],
+  [
+    'a clock that is ahead deletes no unused certificate',
+    { certificates: stored({ issued }), wanted: none, dateMs: 9 * NOW_MS, earliestDateMs: NOW_MS },
+    '',
+  ],
   ['a new email address is sent to the authority', { settings: { ...settings, email: 'a@a.org' } }, 'register'],
   [
     'a certificate of another authority is replaced',

@@ -86,13 +86,19 @@ export interface ClusterOptions {
   readonly pool?: readonly string[]
   readonly subnetSize?: number
   readonly loops?: boolean
+  /** Defaults to the store's clock. */
+  readonly machineClock?: Clock | undefined
 }
 
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
   const clock = new ManualClock()
   const store = memoryStore(clock)
   const components = { store, clock, logger: silentLogger, random: seededRandom(7) }
-  const control = createControlHandlers({ ...components, logBroker: { logs: () => Promise.resolve() } })
+  const control = createControlHandlers({
+    ...components,
+    systemClock: options.machineClock ?? store.clock,
+    logBroker: { logs: () => Promise.resolve() },
+  })
   const allocator = createAllocator(components)
   const scheduler = createScheduler(components)
   await store.update((view) =>

@@ -6,8 +6,10 @@ import fc from 'fast-check'
 import { ApiCertificateRequest, CreateLinkRequest, type UserCaller } from '../../../../proto/gen/control.ts'
 import { Passkey, UserSpec } from '../../../../proto/gen/objects.ts'
 import { listCredentials, type HeldCredential } from '../../../../src/shared/access/index.ts'
+import { systemClock, type Clock } from '../../../../src/shared/base/clock.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { selectKept } from '../../../../src/manager/backup/retention.ts'
+import { jumpClock, YEAR_MS } from '../../../kit/wrong-date.ts'
 import { call, startCluster } from './cluster.ts'
 
 const DAY_MS = 86_400_000
@@ -17,8 +19,8 @@ const { publicKey: publicKeyPem } = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 })
 
-async function startScene(t: TestContext) {
-  const cluster = await startCluster()
+async function startScene(t: TestContext, machineClock?: Clock) {
+  const cluster = await startCluster({ machineClock })
   t.after(() => cluster.stop())
   const { store, control } = cluster
   await control.updateApi({ enabled: true, names: undefined }, call)
@@ -178,4 +180,25 @@ test('a login while the clock was ahead does not block the passkey, and later lo
   await logIn(session.createdAtMs + 365 * DAY_MS)
   await logIn(session.createdAtMs)
   await assert.rejects(logIn(session.createdAtMs), { code: 'passkey-refused' })
+})
+
+test('a clock that is ahead deletes no key, and a key from that time lasts no longer than was asked', async (t) => {
+  const clock = systemClock()
+  const scene = await startScene(t, clock)
+  await scene.addUser('ana', 'viewer')
+  const terms = { validMs: DAY_MS, renewableMs: 9 * DAY_MS }
+  await scene.makeKey('ana', undefined, terms)
+  {
+    using _ahead = jumpClock(clock, YEAR_MS)
+    await scene.makeKey('ana', undefined, terms)
+  }
+  for (const { user, proof } of scene.all()) await scene.control.useKey({ userId: user.id, proof }, call)
+  const toDays = (dateMs: number): number => Math.round((dateMs - Date.now()) / DAY_MS)
+  assert.deepEqual(
+    scene.all().map(({ notAfterMs, lastDateMs }) => [notAfterMs, lastDateMs].map(toDays)),
+    [
+      [1, 9],
+      [1, 9],
+    ],
+  )
 })

@@ -26,6 +26,7 @@ import type { CallContext } from '../../../../src/manager/rpc/contract.ts'
 import { createStore, type Store } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
+import { jumpClock, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const CALL: CallContext = { caller: { kind: 'local' }, signal: new AbortController().signal }
 const leader: MemberStatus = {
@@ -317,6 +318,15 @@ describe('nodes', () => {
     )
     assert.deepEqual(Object.keys(store.view((view) => view.cluster()?.blacklistedCertificates) ?? {}), ['w1'])
   })
+})
+
+test('a clock that is ahead does not make the certificate of a removed node valid again', async () => {
+  const { nodes, store, clock, addWorker: add } = await setUp()
+  for (const id of ['w1', 'w2']) await add(id, NodeState.DOWN)
+  await nodes.removeNode({ reference: 'w1', force: false }, CALL)
+  using _ahead = jumpClock(clock, YEAR_MS)
+  await nodes.removeNode({ reference: 'w2', force: false }, CALL)
+  assert.deepEqual(Object.keys(store.view((view) => view.cluster()?.blacklistedCertificates) ?? {}), ['w1', 'w2'])
 })
 
 test("a cluster has Swarm's defaults, except for failure detection and placement", () => {

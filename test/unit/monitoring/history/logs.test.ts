@@ -19,6 +19,7 @@ import { listServices } from '../../../../src/monitoring/history/logs/layout.ts'
 import { formatTime } from '../../../../src/monitoring/history/logs/merge.ts'
 import { tidy } from '../../../../src/monitoring/history/logs/tidy.ts'
 import { joinedLines, readLog, type LogReadOptions } from '../../../../src/runtime/log/index.ts'
+import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const PROGRAM = join(import.meta.dirname, '../../../../src/monitoring/history/logs/process.ts')
 const DAY_MS = 86_400_000
@@ -322,4 +323,16 @@ test('a node refuses a ninth search, until one has ended', async (t) => {
   assert.throws(start, { code: 'logs-busy' })
   await Promise.all(outputs.map((output) => new Promise((resolve) => output.destroy().once('close', resolve))))
   start().destroy()
+})
+
+test('logs expire at their real age, whatever the clock shows or has shown', async (t) => {
+  const node = new Node(t)
+  for (const [name, lastMs] of Object.entries({ past: DAY_MS, present: START_MS, future: START_MS + YEAR_MS }))
+    await node.keep(name, toLine(0, name), '', lastMs)
+  for (const errorMs of [-START_MS, 0, YEAR_MS]) {
+    await tidy(node.folder, { ...LIMITS, date: toJumpedDate(Date.now(), errorMs) }, clock)
+    assert.equal(node.files().length, 3)
+  }
+  await tidy(node.folder, { ...LIMITS, date: toJumpedDate(Date.now() + 31 * DAY_MS, 0) }, clock)
+  assert.deepEqual(node.files(), [])
 })

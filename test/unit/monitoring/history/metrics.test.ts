@@ -25,6 +25,7 @@ import {
   type Source,
 } from '../../../../src/monitoring/history/metrics/tiers.ts'
 import { parseReply } from '../../../../src/shared/peer/calls/index.ts'
+import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const T0 = Date.UTC(2026, 0, 1)
 const root = mkdtempSync(join(tmpdir(), 'metrics-'))
@@ -323,4 +324,15 @@ test('a node that answers with many series of itself gets only the first one com
     'Cpu',
   ])
   assert.deepEqual(combined?.[0]?.Values, { Cpu: [1, 1] })
+})
+
+test('a clock that is ahead deletes no metrics of a dead node, and its samples displace no later ones', () => {
+  const { database } = createDatabase()
+  database.add('copy', [toSample(T0, { 'web.1': 1 })], 'enough')
+  database.add('copy', [toSample(T0 + YEAR_MS, {}, { nodeId: 'n2' })], 'enough', toJumpedDate(T0, YEAR_MS))
+  assert.deepEqual(readCpus([database], toQuery(MINUTE_MS, 1), 'copy'), { web: [1] })
+  const future = repeat(730, (index) => toSample(T0 + YEAR_MS + index * HOUR_MS, {}))
+  database.add('own', future, 'enough')
+  database.add('own', [toSample(T0, { 'web.1': 1 })], 'enough')
+  assert.deepEqual(readCpus([database], toQuery(HOUR_MS, 1)), { web: [1] })
 })

@@ -13,6 +13,7 @@ import { ManagerHistoryStore, type HistoryStore } from '../../../../src/monitori
 import type { Peers } from '../../../../src/shared/peer/index.ts'
 import { TestPeers } from '../../../kit/peers.ts'
 import { timedOut } from '../../../kit/time-out.ts'
+import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const DAY_MS = 24 * 3_600_000
 const threadUrl = new URL('../../../../src/monitoring/history/thread.ts', import.meta.url)
@@ -179,4 +180,18 @@ test('history store records expire, also after the clock has shown 1970', (t) =>
     database.query({ limit: 10 }).records.map(({ keepMs }) => keepMs),
     [30 * DAY_MS],
   )
+})
+
+test('history records from a wrong clock get a real date, but not from a clock that may be behind', (t) => {
+  const database = new HistoryDatabase(join(setUp(t).root, 'file'), 1e6)
+  const nowMs = Date.UTC(2030, 0)
+  const datesMs = [DAY_MS, nowMs - DAY_MS, nowMs + YEAR_MS]
+  database.add(datesMs.map((atMs) => ({ ...RECORD, atMs })))
+  const correct = (trueMs: number, errorMs: number): readonly number[] => {
+    database.correctDates(toJumpedDate(trueMs, errorMs))
+    return database.query({ limit: 10 }).records.map(({ atMs }) => atMs)
+  }
+  assert.deepEqual(correct(DAY_MS, -DAY_MS), datesMs)
+  assert.deepEqual(correct(nowMs, -YEAR_MS), [nowMs - DAY_MS, nowMs, nowMs + YEAR_MS])
+  assert.deepEqual(correct(nowMs, 0), [nowMs - DAY_MS, nowMs, nowMs])
 })
