@@ -21,6 +21,8 @@ import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
  * `--shutdown-timeout` is added for stopping the containers, and some time for a load balancer and replicated volumes.
  */
 const STOP_DEADLINE_MS = 4_500
+/** A slow machine with many containers may need a long time. With a short timeout, the start might never finish. */
+const START_TIMEOUT_MS = 24 * 3_600_000
 const PR_SET_DUMPABLE = 4
 
 async function main(): Promise<void> {
@@ -33,6 +35,7 @@ async function main(): Promise<void> {
     return
   }
   if (process.getuid?.() !== 0) throw new Error('essaimd needs root: it creates namespaces, mounts and network devices')
+  notifySystemd(`EXTEND_TIMEOUT_USEC=${START_TIMEOUT_MS * 1_000}`)
   // A core dump would put secrets on the disk. Unlike a limit, this setting is not inherited by containers.
   libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
   const logger = createLogger({ level: configuration.logLevel })

@@ -217,6 +217,7 @@ describe('systemd', () => {
     const daemon = machine.daemon(['--host', 'fd://'])
     try {
       await daemon.start({ passed: [listening], env: { NOTIFY_SOCKET: notify.path } })
+      assert.match(await notify.next(), /^EXTEND_TIMEOUT_USEC=\d+$/)
       assert.equal(await notify.next(), 'READY=1')
       assert.equal((await daemon.call('GET', '/_ping', undefined, { socketPath: passed })).text, 'OK')
       assert.equal(await daemon.end('SIGTERM'), 0)
