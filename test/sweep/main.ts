@@ -2,7 +2,7 @@
  * `npm run sweep`: fails each distinct system call of an operation on a real cluster. See docs/design/testing.md.
  *
  *     npm run sweep -- [--operations A,B] [--minutes N] [--seed 1] [--match REGEX] [--shard 1/1]
- *                      [--journal DIRECTORY] [--recovery-seconds 120] [FAULT...]
+ *                      [--together 1] [--journal DIRECTORY] [--recovery-seconds 120] [FAULT...]
  *
  * `--minutes` applies to each operation. A FAULT is a line of an earlier run. The status is 1 if a fault did harm.
  */
@@ -10,6 +10,7 @@ import assert from 'node:assert/strict'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { FaultQueue } from './fault-queue.ts'
 import { Journal } from './journal.ts'
 import { OPERATIONS } from './operations.ts'
 import { draw, formatFault, parseFault, planFaults, shuffle, type Fault } from './plan.ts'
@@ -22,6 +23,7 @@ const { values: options, positionals } = parseArgs({
     minutes: { type: 'string', default: 'Infinity' },
     seed: { type: 'string', default: '1' },
     match: { type: 'string', default: '' },
+    together: { type: 'string', default: '1' },
     shard: { type: 'string', default: '1/1' },
     journal: { type: 'string', default: join(process.env['ESSAIM_TEST_LOGS'] ?? tmpdir(), `faults-${Date.now()}`) },
     'recovery-seconds': { type: 'string', default: '120' },
@@ -46,7 +48,9 @@ const isSelected = (fault: Fault): boolean =>
 async function createPlan(operation: string, session: Session): Promise<readonly Fault[]> {
   const runs = [await session.listCalls(), await session.listCalls()]
   const faults = session.scene.cluster.hosts.flatMap(({ name: host }) => {
-    const calls = runs.map((run) => run.get(host) ?? [])
+    const calls = runs.map((run) =>
+      (run.get(host) ?? []).filter((call) => OPERATIONS[operation]?.calls?.test(call) ?? true),
+    )
     return planFaults({ operation, host }, calls, seed)
   })
   // With the same seed again, calls that have many repetitions would come first.
@@ -63,10 +67,11 @@ async function sweep(name: string): Promise<readonly Fault[]> {
   try {
     const plan = named.length > 0 ? named : await journal.loadPlan(name, async () => createPlan(name, await open()))
     const faults = plan.filter((fault) => fault.operation === name && isSelected(fault))
-    for (const fault of faults.filter((each) => journal.outcomeOf(each) === undefined)) {
-      if (performance.now() > endMs) break
+    const untried = faults.filter((each) => journal.outcomeOf(each) === undefined)
+    const queue = new FaultQueue(untried, Math.max(1, parseNumber('together')))
+    while (queue.peek().length > 0 && (performance.now() < endMs || queue.hasUnchecked)) {
       const session = await open()
-      if (await survives(session, fault)) continue
+      if (await survives(session, queue)) continue
       running = undefined
       await session[Symbol.asyncDispose]()
     }
@@ -76,14 +81,18 @@ async function sweep(name: string): Promise<readonly Fault[]> {
   }
 }
 
-async function survives(session: Session, fault: Fault): Promise<boolean> {
-  const startMs = performance.now()
-  const outcome = await session.attempt(fault)
-  journal.record(fault, outcome)
-  const line = `${formatFault(fault)} (${Math.round((performance.now() - startMs) / 1_000)} s)`
-  if (outcome.harm === undefined) say(`${outcome.failedCalls > 0 ? 'ok    ' : 'missed'} ${line}`)
-  else say(`HARM   ${line}: ${outcome.harm}\n       logs: ${journal.keepLogs(session.scene.cluster.hosts)}`)
-  return outcome.harm === undefined
+/** Runs one cycle. */
+async function survives(session: Session, queue: FaultQueue): Promise<boolean> {
+  const faults = queue.peek()
+  const result = await session.attempt(faults, queue.mayDefer)
+  for (const [fault, outcome] of queue.settle(faults, result)) {
+    journal.record(fault, outcome)
+    const verdict = outcome.failedCalls > 0 ? 'ok    ' : 'missed'
+    say(`${outcome.harm === undefined ? verdict : 'HARM  '} ${formatFault(fault)}`)
+  }
+  if (result.harm !== undefined)
+    say(`       ${result.harm}\n       logs: ${journal.keepLogs(session.scene.cluster.hosts)}`)
+  return result.harm === undefined
 }
 
 const isHarmful = (fault: Fault): boolean => journal.outcomeOf(fault)?.harm !== undefined

@@ -22,10 +22,14 @@ export interface Cycle {
 export interface Operation {
   /** The calls of each host are swept. Only `m1` is in the swarm at first. */
   readonly hosts: readonly string[]
+  /** Selects the calls that no other operation covers. */
+  readonly calls?: RegExp
   setUp(scene: Scene): Promise<Cycle> | Cycle
 }
 
 const WRITE_PAUSE_MS = 250
+/** For up to this long, the manager lists a node as ready although its new essaimd has no session. */
+const STALE_STATE_MS = 5_000
 
 /** A failed probe at startup must not switch a limit or a sandbox off. */
 async function readCapabilities(host: TestHost): Promise<object> {
@@ -35,28 +39,46 @@ async function readCapabilities(host: TestHost): Promise<object> {
   return { ...Object.fromEntries(kept), copiesAsRoot: host.log().includes("keep the host's user 0") }
 }
 
-async function startup(scene: Scene): Promise<Cycle> {
+/** @param signal stops essaimd. Its manager survives only SIGKILL */
+async function startup(scene: Scene, signal: NodeJS.Signals): Promise<Cycle> {
   const { manager } = scene
   const capabilities = await readCapabilities(manager)
+  // Node.js saves its compile cache only at an exit.
+  await scene.stopDaemon(manager, 'SIGTERM')
+  await manager.startDaemon()
+  await untilReady(scene, manager)
+  let logLength = 0
   return {
-    prepare: () => scene.stopDaemon(manager),
+    async prepare() {
+      await scene.stopDaemon(manager, signal)
+      logLength = manager.log().length
+    },
     async perform() {
       if (manager.daemon === undefined) scene.startDaemon(manager)
+      await eventually('essaimd to respond', () => manager.ping())
+      // A failed write can drop the line.
+      const untilMs = performance.now() + STALE_STATE_MS
+      const hasSession = (): boolean => manager.log().includes('session with a manager opened', logLength)
+      await eventually('a session', async () => hasSession() || performance.now() > untilMs)
       await untilReady(scene, manager)
     },
     verify: async () => assert.deepEqual(await readCapabilities(manager), capabilities),
   }
 }
 
-function run({ shell }: Scene): Cycle {
-  const remove = 'docker rm --force --volumes job'
+function run({ manager }: Scene): Cycle {
+  const remove = async (): Promise<void> => {
+    const { status, body } = await manager.api('DELETE', '/containers/job?force=true&v=true')
+    assert([204, 404].includes(status), JSON.stringify(body))
+  }
   return {
     // The fixed name and port make a retry fail if they stay taken.
-    perform: () =>
-      shell.run(`${remove}
-        output=$(docker run --rm --name job --publish 8003:80 --volume scratch:/data ${IMAGE} echo done)
-        [ "$output" = done ]`),
-    reset: () => shell.run(remove),
+    async perform() {
+      await remove()
+      const flags = ['--rm', '--name=job', '--publish=8003:80', '--volume=scratch:/data']
+      assert.equal(await manager.docker('run', ...flags, IMAGE, 'echo', 'done'), 'done')
+    },
+    reset: remove,
   }
 }
 
@@ -186,7 +208,8 @@ function joinSwarm(scene: Scene): Cycle {
 }
 
 export const OPERATIONS: Readonly<Record<string, Operation>> = {
-  startup: { hosts: ['m1'], setUp: startup },
+  startup: { hosts: ['m1'], setUp: (scene) => startup(scene, 'SIGKILL') },
+  manager: { hosts: ['m1'], calls: /^manager |\/manager\./, setUp: (scene) => startup(scene, 'SIGTERM') },
   run: { hosts: ['m1'], setUp: run },
   release: { hosts: ['m1'], setUp: release },
   prune: { hosts: ['m1'], setUp: prune },

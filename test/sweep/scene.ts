@@ -10,6 +10,8 @@ export const IMAGE = 'demo:1'
 export const UNUSED = { image: 'unused-image', volume: 'unused-volume' }
 
 const WATCH_MS = 200
+/** Stands for the unit's `TimeoutStartSec`, which ends a Node.js that could not create its first threads. */
+const BOOT_TIMEOUT_MS = 10_000
 /** Node.js ends this way when libuv or V8 cannot continue. */
 const ABORT_SIGNALS: readonly unknown[] = ['SIGABRT', 'SIGTRAP', 'SIGILL']
 /** The only deliberate abort. The thread would otherwise apply the host's rules inside a container. */
@@ -89,14 +91,16 @@ export class Scene implements AsyncDisposable {
 
   /** Applies the rules to essaimd and its manager. If essaimd is stopped, they apply to its startup. */
   inject(host: TestHost, rules: readonly FaultRule[]): Promise<Injector> {
-    const managers = findProcesses(host, MANAGER)
+    // Tracing is slow, and a manager that runs outlives an essaimd that refuses to start.
+    const isForDaemon = rules.length > 0 && rules.every(({ match }) => match.source.startsWith('^essaimd '))
+    const managers = isForDaemon ? [] : findProcesses(host, MANAGER)
     if (host.daemon?.pid !== undefined) return injectFaults([host.daemon.pid, ...managers], rules)
     this.startDaemon(host)
     return injectAtStartup(host.daemon, rules, managers)
   }
 
-  async stopDaemon(host: TestHost): Promise<void> {
-    host.daemon?.kill('SIGTERM')
+  async stopDaemon(host: TestHost, signal: NodeJS.Signals): Promise<void> {
+    host.daemon?.kill(signal)
     host.daemon = undefined
     await eventually('essaimd to stop', async () => findProcesses(host, DAEMON).length === 0)
   }
@@ -108,6 +112,23 @@ export class Scene implements AsyncDisposable {
       () => this.#starting.delete(host),
       () => this.violations.add(`essaimd of ${host.name} does not start`),
     )
+    const { daemon } = host
+    const killIfStuck = (): void => {
+      if (/^Threads:\t[12]$/m.test(readProc(daemon?.pid ?? 0, 'status'))) daemon?.kill('SIGKILL')
+    }
+    setTimeout(killIfStuck, BOOT_TIMEOUT_MS).unref()
+  }
+
+  /** Rejects if essaimd exits before it responds, and then leaves it stopped. Never resolves. */
+  untilStartIsRefused(host: TestHost): Promise<never> {
+    const { daemon } = host
+    return new Promise((_, reject) => {
+      daemon?.once('exit', () => {
+        if (host.daemon !== daemon || !this.#starting.has(host)) return
+        host.daemon = undefined
+        reject(new Error(`essaimd refuses to start: ${host.log().slice(-300)}`))
+      })
+    })
   }
 
   /** Looks for second writers, and restarts essaimd as systemd does. */

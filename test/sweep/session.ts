@@ -1,6 +1,6 @@
 /** Repeats one operation on one cluster, with a different fault each time. */
 import assert from 'node:assert/strict'
-import { existsSync } from 'node:fs'
+import { existsSync, truncateSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { endsWithin, systemClock } from '../../src/shared/base/clock.ts'
 import { messageOf } from '../../src/shared/base/errors.ts'
@@ -13,7 +13,6 @@ import { Scene } from './scene.ts'
 
 /** The daemon cleans up after it has responded. */
 const CLEANUP_MS = 500
-const RETRY_PAUSE_MS = 1_000
 
 export interface Outcome {
   /** 0 if the operation did not make the call this time. */
@@ -21,6 +20,12 @@ export interface Outcome {
   /** What the user saw, if the operation failed. That alone is no harm. */
   readonly refusal?: string
   readonly harm?: string
+}
+
+export interface CycleResult extends Omit<Outcome, 'failedCalls'> {
+  /** The calls that have failed. */
+  readonly failed: readonly string[]
+  readonly isDeferred?: boolean
 }
 
 export class Session implements AsyncDisposable {
@@ -73,36 +78,47 @@ export class Session implements AsyncDisposable {
     return calls
   }
 
-  /** Runs a cycle with the fault. After any harm, the session must not be used again. */
-  async attempt(fault: Fault): Promise<Outcome> {
+  /**
+   * Runs a cycle with faults of one host. After any harm, the session must not be used again.
+   *
+   * @param mayDefer if essaimd refuses to start, leaves the retry and the checks to the next cycle
+   */
+  async attempt(faults: readonly Fault[], mayDefer: boolean): Promise<CycleResult> {
     const { violations } = this.scene
-    const host = this.scene.cluster.host(fault.host)
-    let outcome: Outcome = { failedCalls: 0 }
+    const host = this.scene.cluster.host(faults[0]?.host ?? '')
+    let result: CycleResult = { failed: [] }
     try {
       await this.#cycle.prepare?.()
-      outcome = await this.#performWith(host, fault)
-      if (outcome.refusal !== undefined) await this.#retry('a retry', () => this.#cycle.perform())
+      result = await this.#performWith(host, faults)
+      if (mayDefer && host.daemon === undefined && violations.size === 0) return { ...result, isDeferred: true }
+      if (result.refusal !== undefined) await this.#retry('a retry', () => this.#cycle.perform())
       await this.#finishCycle()
       await this.#checkInvariants(host)
     } catch (error) {
       violations.add(messageOf(error))
     }
-    return violations.size === 0 ? outcome : { ...outcome, harm: [...violations].join('; ') }
+    if (violations.size > 0) return { ...result, harm: [...violations].join('; ') }
+    // Polls read the whole log.
+    truncateSync(host.logFile)
+    return result
   }
 
-  async #performWith(host: TestHost, fault: Fault): Promise<Outcome> {
-    await using injector = await this.scene.inject(host, [toRule(fault)])
-    const performed = this.#cycle.perform().then(
+  async #performWith(host: TestHost, faults: readonly Fault[]): Promise<CycleResult> {
+    const isStart = host.daemon === undefined
+    await using injector = await this.scene.inject(host, faults.map(toRule))
+    const ends = [this.#cycle.perform(), ...(isStart ? [this.scene.untilStartIsRefused(host)] : [])]
+    const performed = Promise.race(ends).then(
       () => ({}),
       (error: unknown) => ({ refusal: messageOf(error) }),
     )
     if (!(await endsWithin(systemClock(), this.#recoveryMs, performed))) {
       this.scene.violations.add('the operation hangs')
-      return { failedCalls: injector.failed.length }
+      return { failed: injector.failed }
     }
     await endsWithin(systemClock(), CLEANUP_MS, injector.ended)
-    if (injector.failed.length > 0) await endsWithin(systemClock(), LASTING_MS, injector.ended)
-    return { failedCalls: (await injector.stop()).length, ...(await performed) }
+    const isLasting = injector.failed.length > 0 && faults.some(({ mode }) => mode === 'lasting')
+    if (isLasting) await endsWithin(systemClock(), LASTING_MS, injector.ended)
+    return { failed: await injector.stop(), ...(await performed) }
   }
 
   async #finishCycle(): Promise<void> {
@@ -122,10 +138,7 @@ export class Session implements AsyncDisposable {
 
   /** Gives up early after a violation, because the result is known. */
   async #retry(what: string, step: () => Promise<unknown> | undefined): Promise<void> {
-    let attempts = 0
     const succeeds = async (): Promise<true> => {
-      attempts += 1
-      if (attempts > 2) await delay(RETRY_PAUSE_MS)
       if (this.scene.violations.size === 0) await step()
       return true
     }

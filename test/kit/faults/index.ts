@@ -29,6 +29,8 @@ export const NEEDS_INJECTOR = { skip: process.arch !== 'x64' && 'the fault injec
 
 export interface FaultRule {
   readonly match: RegExp
+  /** Limits the rule to one system call. That is faster, because the others need no description. */
+  readonly call?: string
   /** Defaults to the call's error in system-calls.ts. */
   readonly error?: ErrorName
   /** The number of matching calls that succeed before the first failure. */

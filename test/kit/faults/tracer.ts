@@ -91,11 +91,13 @@ function describeSubject(tid: number, args: BigUint64Array, subject: Subject): s
 function handleCall({ tid, number, args }: Stop & { kind: 'call' }): void {
   const known = SYSTEM_CALLS[number]
   if (known === undefined || programOf(tid) === '') return
+  const candidates = rules.filter(({ rule }) => (rule.call ?? known.name) === known.name)
+  if (rules.length > 0 && candidates.length === 0) return
   const subject = known.subject === undefined ? '' : describeSubject(tid, args, known.subject)
   if (subject === undefined) return
   const call = `${programOf(tid)} ${known.name} ${subject.replaceAll(/\s/g, ' ')}`.trimEnd()
   if (rules.length === 0) writeSync(1, `passed ${call}\n`)
-  const struck = rules.find((rule) => rule.strikes(call))
+  const struck = candidates.find((rule) => rule.strikes(call))
   if (struck === undefined) return
   writeSync(1, `failed ${call}\n`)
   failCall(tid, constants.errno[struck.rule.error ?? known.error])
