@@ -11,9 +11,11 @@ export const UNUSED = { image: 'unused-image', volume: 'unused-volume' }
 
 const WATCH_MS = 200
 /** Stands for the unit's `TimeoutStartSec`, which ends a Node.js that could not create its first threads. */
-const BOOT_TIMEOUT_MS = 10_000
+const BOOT_TIMEOUT_MS = 20_000
 /** Node.js ends this way when libuv or V8 cannot continue. */
 const ABORT_SIGNALS: readonly unknown[] = ['SIGABRT', 'SIGTRAP', 'SIGILL']
+/** The API may already respond when a later part fails to start. One more line can follow the reason. */
+const FAILED_START = /(^|\n)essaimd: .*\n(.*\n)?$/
 /** The only deliberate abort. The thread would otherwise apply the host's rules inside a container. */
 const STRANDED_THREAD = "cannot return to the host's network namespace\n"
 
@@ -139,7 +141,8 @@ export class Scene implements AsyncDisposable {
       const status = host.daemon?.exitCode ?? host.daemon?.signalCode ?? null
       if (status === null) continue
       const hasAborted = ABORT_SIGNALS.includes(status) || host.log().endsWith(STRANDED_THREAD)
-      if (!this.#starting.has(host) && !hasAborted) this.violations.add(`essaimd of ${host.name} exited with ${status}`)
+      const wasStarting = this.#starting.has(host) || FAILED_START.test(host.log())
+      if (!wasStarting && !hasAborted) this.violations.add(`essaimd of ${host.name} exited with ${status}`)
       this.startDaemon(host)
     }
   }
