@@ -37,7 +37,8 @@ export const workerNotManager = (): EssaimError =>
 export const managerNotReady = (): EssaimError =>
   unavailable(
     'manager-not-ready',
-    'This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.',
+    'This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster. ' +
+      'The node is still in its swarm. If this lasts, run "essaim status" here: its disk may have failed.',
   )
 
 export const leaveLocked = (): EssaimError =>

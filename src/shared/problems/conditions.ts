@@ -41,6 +41,6 @@ export function withOwnCondition(list: ProblemList, node: Node): ProblemList {
   if (own === undefined || list.problems.some(({ id }) => id === own.id)) return list
   if (list.hasMajority) return { ...list, problems: [own, ...list.problems] }
   // This replaces the finding about the lost majority. Only its id may cause an alert now.
-  const message = `${own.message}, so its manager cannot change or replace anything`
+  const message = `${own.message}, so its manager cannot change or replace anything, and services that write there may be down`
   return { ...list, problems: [{ ...own, id: `node/${node.id}`, message }] }
 }
