@@ -17,6 +17,7 @@ import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
+import { libc } from '../../shared/base/libc.ts'
 import { createLogger, type Logger } from '../../shared/base/logger.ts'
 import { identify } from '../../shared/base/process-identity.ts'
 import { createRaftNode } from '../../manager/raft/node.ts'
@@ -94,7 +95,8 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   const localServer = new LocalServer({ logger }, { socketPath: configuration.socketPath })
   const fatal = (error: Error): void => {
     logger.error({ error }, 'manager exits')
-    process.exit(EXIT_FATAL)
+    // In `process.exit`, koffi syncs the log file, and hangs if that fails. Nothing would restart this manager.
+    libc.exit(EXIT_FATAL)
   }
   const host = new ManagerHost(
     {
