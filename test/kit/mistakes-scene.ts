@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { removeLeftovers } from '../../deploy/hosts/index.ts'
 import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
+import { DISK_LIMITS } from '../../src/shared/base/disk-limits.ts'
 import { loadImages } from '../apps/images.ts'
 import { Disk } from '../chaos/disk.ts'
 import { signal } from '../chaos/machine.ts'
@@ -16,11 +17,14 @@ export interface ShopKind {
   readonly followsGit: boolean
   readonly buildsDatabase: boolean
   readonly driver: 'local' | 'replicated'
+  readonly diskSize: string
 }
 
 /** How one deployment differs from the good project. */
 export interface ShopEdit {
   readonly migration?: string
+  /** The application runs this when it starts, and the project declares no migration. */
+  readonly atStart?: string
   readonly databaseVolume?: string
   readonly uploadsVolume?: string
 }
@@ -42,7 +46,7 @@ echo end`,
 }
 
 function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databaseVersion: number): string {
-  const { databaseVolume = 'db', uploadsVolume = 'uploads', migration } = edit
+  const { databaseVolume = 'db', uploadsVolume = 'uploads', migration, atStart = '' } = edit
   const deploy = {
     update_config: { monitor: '1ms' },
     rollback_config: { monitor: '1ms' },
@@ -57,7 +61,7 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
     web: {
       ...client,
       build: 'app',
-      entrypoint: ['/busybox', 'httpd', '-f', '-h', '/www'],
+      entrypoint: ['sh', '-ec', `${atStart}\nexec /busybox httpd -f -h /www`],
       ports: ['8080:80'],
       depends_on: { migrate: { condition: 'service_completed_successfully' } },
       deploy,
@@ -79,8 +83,9 @@ function toCompose({ buildsDatabase, driver }: ShopKind, edit: ShopEdit, databas
     },
   }
   // A second copy could take over, and may then lack the last seconds.
-  const volume = { driver, ...(driver === 'replicated' && { driver_opts: { copies: '1' } }) }
-  return JSON.stringify({ services, volumes: { [databaseVolume]: volume, [uploadsVolume]: volume } })
+  const volume = driver === 'replicated' ? { driver, driver_opts: { copies: '1' } } : {}
+  const declared = atStart === '' ? services : { db: services.db, web: { ...services.web, depends_on: [] } }
+  return JSON.stringify({ services: declared, volumes: { [databaseVolume]: volume, [uploadsVolume]: volume } })
 }
 
 export class MistakesScene implements AsyncDisposable {
@@ -104,7 +109,7 @@ export class MistakesScene implements AsyncDisposable {
   static async start(kind: ShopKind): Promise<MistakesScene> {
     const disks = new Map<TestHost, Disk>()
     const prepare = async (host: TestHost): Promise<void> => {
-      const disk = new Disk(host.dataRoot, '16G')
+      const disk = new Disk(host.dataRoot, kind.diskSize)
       disks.set(host, disk)
       await Promise.all([host.killDaemon('SIGTERM'), disk.format()])
       await disk.mount(host.host)
@@ -251,6 +256,14 @@ export class MistakesScene implements AsyncDisposable {
         PATIENCE_MS,
       )
     await this.run(`docker node update --availability active ${name}`)
+  }
+
+  /** Fills the host's disk for a while, so that only so many megabytes are free before it is short of space. */
+  async whileTight(host: TestHost, roomMb: number, work: () => Promise<void>): Promise<void> {
+    const excess = `$(stat -f -c '(%a - %b * ${DISK_LIMITS.short.share * 100} / 100) * %S' "$0") - ${roomMb * 1e6}`
+    await host.host.run(['sh', '-c', `n=$((${excess})); [ $n -le 0 ] || fallocate -l $n "$0/filler"`, host.dataRoot])
+    await work()
+    await this.#disks.get(host)?.makeRoom()
   }
 
   async cutPower(host: TestHost): Promise<void> {

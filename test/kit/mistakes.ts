@@ -3,7 +3,7 @@
  * After each step, the shop serves every row and file that it has acknowledged. A step that gives data up brings it back
  * with the command that Essaim has named.
  *
- * Eight seeds in a row cover git and folders, built and loaded databases, and both drivers.
+ * Sixteen seeds in a row cover git and folders, built and loaded databases, both drivers, and small disks.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -106,6 +106,34 @@ const EPISODES: Readonly<Record<string, (scene: MistakesScene, choices: Choices)
     await scene.run(cure)
   },
 
+  'destructive entrypoint': async (scene, choices) => {
+    assert.doesNotMatch(await scene.deploy({ atStart: DESTROY }), /no restore point|before the migration/)
+    assert.notDeepEqual(await scene.listMissing(), [])
+    await disturb(scene, choices)
+    await scene.run('essaim stack rollback --data shop')
+  },
+
+  // The room suffices for the changes, but not for another copy of the database.
+  'destructive migration on a tight disk': async (scene) => {
+    await scene.deploy()
+    await scene.check()
+    await scene.whileTight(await scene.findOwner('shop_db'), 20, async () => {
+      await scene.run(await destroyData(scene, true))
+    })
+  },
+
+  'power cut during a point': async (scene, { volume, delayMs }) => {
+    const making = scene.run('essaim volume point create --stack shop').catch(() => undefined)
+    await delay(delayMs / 4)
+    await disturb(scene, { volume, trouble: 'power cut' })
+    await making
+    await scene.check()
+    const made = await eventually('a point', () => scene.run('essaim volume point create --stack shop'))
+    const id = find(made, /manual-\w+/)
+    await scene.run(`essaim exec shop_web.1 sh -c '${DESTROY}'`)
+    await scene.run(`essaim volume restore --point ${id} shop_db shop_uploads; essaim volume point rm ${id}`)
+  },
+
   'power cut during a rollback with data': async (scene, { volume, delayMs }) => {
     const cure = await destroyData(scene, true)
     await scene.run(`${cure} --detach`)
@@ -178,9 +206,9 @@ const CHOICES = fc.record({
 })
 
 /** Every episode comes once, in a random order, before any comes again. */
-function generateEpisodes(seed: number, count: number): readonly (Choices & { readonly name: string })[] {
+function generateEpisodes(seed: number, count: number, only: string): readonly (Choices & { readonly name: string })[] {
   const options = { numRuns: count, seed, unbiased: true }
-  const kinds = Object.keys(EPISODES)
+  const kinds = Object.keys(EPISODES).filter((name) => new RegExp(only).test(name))
   const names = fc.sample(fc.shuffledSubarray(kinds, { minLength: kinds.length }), options).flat()
   return fc.sample(CHOICES, options).map((choices, index) => ({ name: names[index]!, ...choices }))
 }
@@ -191,13 +219,21 @@ async function printState(scene: MistakesScene): Promise<void> {
   for (const host of scene.git.cluster.hosts) console.log(`--- ${host.name}\n${host.log().slice(-3_000)}`)
 }
 
-export function testMistakes({ seed, stepCount }: { readonly seed: number; readonly stepCount: number }): void {
+interface Selection {
+  readonly seed: number
+  readonly stepCount: number
+  /** A pattern for the names of the episodes. */
+  readonly only: string
+}
+
+export function testMistakes({ seed, stepCount, only }: Selection): void {
   test(`no acknowledged row or file is lost in ${stepCount} generated steps of seed ${seed}`, async () => {
     const driver = seed & 4 ? 'replicated' : 'local'
     await using scene = await MistakesScene.start({
       followsGit: (seed & 1) > 0,
       buildsDatabase: (seed & 2) > 0,
       driver,
+      diskSize: driver === 'local' && seed & 8 ? '2G' : '16G',
     })
     try {
       await scene.renewDatabase()
@@ -206,7 +242,7 @@ export function testMistakes({ seed, stepCount }: { readonly seed: number; reado
       // The image appends to pg_hba.conf without a sync, as the official one does. A power cut would lock all clients out.
       await scene.run(`essaim exec shop_db.1 sync ${DATA}/pg_hba.conf`)
       const lastCheck = scene.checkCount + stepCount
-      for (const episode of generateEpisodes(seed, stepCount)) {
+      for (const episode of generateEpisodes(seed, stepCount, only)) {
         console.log(JSON.stringify(episode))
         await EPISODES[episode.name]!(scene, episode)
         await scene.check()

@@ -182,7 +182,8 @@ async function point(scene: Scene): Promise<Cycle> {
     prepare: async () => (savedLines = await scene.write(database)),
     perform: () => whileWriting(scene, shell.run(`${removeAll}; essaim volume point create database`)),
     async verify() {
-      assert.equal(globSync(join(manager.dataRoot, 'volumes/@points/*/_data/visits')).length, 1, 'a copy is left')
+      const copies = join(manager.dataRoot, 'volumes/@points/*/_data/visits')
+      await eventually('the drafts to be deleted', async () => globSync(copies).length === 1)
       assert(countLines(scene, '@points/*') >= savedLines, 'the point lacks acknowledged writes')
     },
   }
