@@ -21,8 +21,12 @@ const isJob = (name: string, steps: readonly ReleaseStep[]): boolean =>
   steps.some(({ Kind, Name }) => Kind === 'job' && Name === name)
 
 /** A job only gets its earlier settings back. "Roll back" would promise that a migration is undone. */
-export const describeStep = ({ Kind, DataAction, Name }: ReleaseStep, all: readonly ReleaseStep[]): string =>
-  Kind === 'revert' && isJob(Name, all) ? `Reset the settings of ${Name}` : STEPS[DataAction ?? Kind](Name)
+export function describeStep({ Kind, DataAction, Name }: ReleaseStep, all: readonly ReleaseStep[]): string {
+  const action = DataAction ?? Kind
+  // In a rollback with data, the service starts only after the exchange.
+  const startsLater = action === 'update' && all.some((step) => step.DataAction === 'start' && step.Name === Name)
+  return startsLater || (Kind === 'revert' && isJob(Name, all)) ? `Reset the settings of ${Name}` : STEPS[action](Name)
+}
 
 /** Returns the names of the services that a failed release has taken back. */
 export const listReverted = ({ Steps }: Release): readonly string[] =>

@@ -147,6 +147,10 @@ export function hasAllPoints(view: ReadView, release: Release): boolean {
 export const adviseDataRollback = ({ stack, number }: Release): string =>
   `"essaim stack rollback --data ${stack} ${number}" takes the data back too, without what was written since`
 
+/** @param code the last complete release before some failed ones */
+export const adviseFurtherBack = ({ stack, number }: Release): string =>
+  `only if that has done damage too: "essaim stack rollback --data ${stack} ${number}" goes further back, and also drops all that was written since`
+
 /** Names the command that brings back what a rollback with data has replaced. */
 export function adviseUndo(view: ReadView, rollback: Release): string {
   const { stack, number, points } = rollback

@@ -7,8 +7,10 @@ import { findLinks } from '../../task-rules/route-needs.ts'
 import { commitOperation, enterPhase, volumesOfOperation } from '../../volumes/operations.ts'
 import { decidePhase } from '../../volumes/phases.ts'
 import { adviseUndo } from './data-history.ts'
-import { CRASHES_AT_FIRST_START } from './judge.ts'
+import { CRASHES_AT_FIRST_START, hasSurvivedRestart } from './judge.ts'
+import { askForConfirmation, listUnconfirmed } from './life-checks.ts'
 import { findFailure, findLiveTask, isSettled, observe } from './observe.ts'
+import { SERVER_START_MS } from './outages.ts'
 import { restorePoints } from './plan-data-rollback.ts'
 import { toReplacedPoint } from './point-steps.ts'
 import { hasEnded } from './records.ts'
@@ -48,15 +50,15 @@ function explainAbort({ view, release }: Run): StepResult {
   return failed({ code: 'restore-failed', quote: reason ?? 'a volume was removed' })
 }
 
-/** Returns true while a step of the same kind that this one needs has not ended. */
-function mustWait({ release }: Run, { kind, needs }: ReleaseStep): boolean {
-  return release.steps.some(
+/** Returns the steps of the same kind that this one needs, and that have not ended. */
+function listAwaited({ release }: Run, { kind, needs }: ReleaseStep): readonly ReleaseStep[] {
+  return release.steps.filter(
     (other) => other.kind === kind && !hasEnded(other) && needs.some(({ service }) => service === other.name),
   )
 }
 
 export function advanceStop(run: Run, step: ReleaseStep): StepResult {
-  if (hasEnded(step) || mustWait(run, step)) return CONTINUE
+  if (hasEnded(step) || listAwaited(run, step).length > 0) return CONTINUE
   const service = run.serviceOf(step.name)
   if (service !== undefined && step.state === StepState.PENDING) {
     suspend(run.view, service)
@@ -109,19 +111,34 @@ export function advanceExchange(run: Run, step: ReleaseStep): StepResult {
   return WROTE
 }
 
+function hasRunningTasks(run: Run, { name, state }: ReleaseStep): boolean {
+  const service = run.serviceOf(name)
+  return state === StepState.RUNNING && service !== undefined && isSettled(observe(run.view, service))
+}
+
+/** Ends when the tasks have kept running. Their clients do not wait for that, because the site is down until they start. */
 export function advanceStart(run: Run, step: ReleaseStep): StepResult {
   const service = run.serviceOf(step.name)
-  if (hasEnded(step) || service === undefined || mustWait(run, step)) return CONTINUE
+  if (hasEnded(step) || service === undefined) return CONTINUE
   if (step.state === StepState.PENDING) {
+    if (!listAwaited(run, step).every((other) => hasRunningTasks(run, other))) return CONTINUE
     resumeOne(run.view, [service])
     run.start(step, service.id)
     return WROTE
   }
   const census = observe(run.view, service)
-  if (service.jobStatus !== undefined || isSettled(census)) {
+  if (service.jobStatus !== undefined) {
     run.end(step)
     return CONTINUE
   }
-  const cause = findFailure(run, census, { sinceMs: step.startedAtMs, crashes: CRASHES_AT_FIRST_START })
+  if (hasSurvivedRestart(run, census)) {
+    const unconfirmed = listUnconfirmed(run.view, census)
+    askForConfirmation(run.view, unconfirmed)
+    if (unconfirmed.length === 0) run.end(step)
+    return CONTINUE
+  }
+  // A restored database first replays its log, and its clients may crash meanwhile.
+  const graceUntilMs = step.needs.length > 0 ? step.startedAtMs + SERVER_START_MS : 0
+  const cause = findFailure(run, census, { sinceMs: step.startedAtMs, crashes: CRASHES_AT_FIRST_START, graceUntilMs })
   return cause === undefined ? CONTINUE : failed(cause, step.name)
 }

@@ -12,7 +12,14 @@ import { isPaused } from '../../task-rules/update-status.ts'
 import { removeService } from '../../service-versions.ts'
 import { listOneOffTasks } from '../../service-state.ts'
 import type { WriteView } from '../../store/index.ts'
-import { adviseDataRollback, findStateBefore, hasAllPoints, hasExchangedData } from './data-history.ts'
+import {
+  adviseDataRollback,
+  adviseFurtherBack,
+  findCodeAfter,
+  findStateBefore,
+  hasAllPoints,
+  hasExchangedData,
+} from './data-history.ts'
 import { resumeOne } from './data-steps.ts'
 import { formatImage, isOtherServer } from './databases.ts'
 import { isMissing } from './interference.ts'
@@ -126,7 +133,11 @@ function noteFailedMigration(run: Run, { service, cause }: ReleaseVerdict): void
 function noteDataRollback(run: Run): void {
   const { view, release } = run
   const before = findStateBefore(view, release)
-  if (before !== undefined && hasAllPoints(view, release)) run.note(adviseDataRollback(before))
+  if (before === undefined || !hasAllPoints(view, release)) return
+  run.note(adviseDataRollback(before))
+  const code = findCodeAfter(view, before)
+  if (code !== undefined && code.number !== before.number && hasAllPoints(view, before))
+    run.note(`that keeps what the failed release ${before.number} has written; ${adviseFurtherBack(code)}`)
 }
 
 const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0

@@ -16,6 +16,8 @@ import { judgeTraffic, awaitsEvidence, awaitsRoutes } from './traffic.ts'
 
 /** The proxies report their counts every second, and a small site needs some seconds for enough requests. */
 const WATCH_REQUESTS_MS = 10_000
+/** The timeout of a release does not allow for the `monitor` of a service that it only restarts. */
+const MAX_RESTART_WATCH_MS = 60_000
 /** Many applications end if another service does not answer yet, and rely on a restart. This gives them 15 s. */
 export const CRASHES_AT_FIRST_START = 4
 
@@ -114,6 +116,14 @@ export function isProven(run: Run, step: ReleaseStep, census: TaskCensus): boole
   const running = census.slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
   if (running.some(({ nodeId }) => run.view.get('node', nodeId)?.status?.state === NodeState.UNKNOWN)) return false
   return running.every((task) => run.nowMs - changedAtMs(task) >= watchMs) && !awaitsEvidence(run, step, census)
+}
+
+/** Returns true when all tasks of a service have run for long enough on restored data. */
+export function hasSurvivedRestart(run: Run, census: TaskCensus): boolean {
+  const monitorNs = census.service.spec?.update?.monitorNs
+  const watchMs = monitorNs === undefined ? DEFAULT_MONITOR_MS : Math.min(nsToMs(monitorNs), MAX_RESTART_WATCH_MS)
+  const running = census.slots.flat().filter((task) => stateOf(task) === TaskState.RUNNING)
+  return isSettled(census) && running.every((task) => run.nowMs - changedAtMs(task) >= watchMs)
 }
 
 /** Returns true when this leader has observed the step and its routes for long enough. */

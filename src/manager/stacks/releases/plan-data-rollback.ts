@@ -20,6 +20,7 @@ import { mayBeUnsaved, UNSAVED } from '../../volumes/writers.ts'
 import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
 import { describeLeftRun, findCodeAfter, findLastDeployment, findStateBefore, findStateFor } from './data-history.ts'
 import {
+  adviseFurtherBack,
   adviseUndo,
   hasExchangedData,
   isDeployment,
@@ -114,9 +115,7 @@ function describeEarlierAttempts(view: ReadView, target: Release, code: Release)
     .filter(mayHaveMigratedAtStart)
     .map(({ number }) => `what the failed release ${number} has written stays in place`)
   if (runs.length + starts.length === 0) return []
-  const command = `essaim stack rollback --data ${code.stack} ${code.number}`
-  const advice = `only if that has done damage too: "${command}" goes further back, and also drops all that was written since`
-  return [...runs.map(describeLeftRun), ...starts, advice]
+  return [...runs.map(describeLeftRun), ...starts, adviseFurtherBack(code)]
 }
 
 const listCurrentEntries = ({ view, stack }: Writer): readonly ReleaseService[] =>

@@ -142,6 +142,7 @@ for (const exits of [0, 1])
     const last = await scene.deploy(version(3, { migrate: { exits } }))
     const advice = exits === 0 ? (await scene.plan(toRollback(1))).Warnings : last.Notes
     assert.match(advice.join(), /--data shop 2"/)
+    if (exits === 1) assert.match(advice.join(), /keeps what the failed release 2 .*--data shop 1" goes further back/)
     const { State, RollbackTo, Notes } = await scene.deploy(WITH_DATA)
     assert.deepEqual([State, RollbackTo], ['complete', 1])
     assert.deepEqual(listRestoredReleases(scene, 4), [3, 3])
@@ -192,6 +193,27 @@ test('new code gets a point of all volumes without a declared migration', async 
   assert.equal((await scene.deploy(WITH_DATA)).State, 'complete')
   assert.deepEqual(listRestoredReleases(scene, 3), [2, 2])
 })
+
+for (const [service, crashesForMs, state] of [
+  ['shop_db', Infinity, 'failed'],
+  ['shop_web', Infinity, 'failed'],
+  ['shop_web', 40_000, 'complete'],
+] as const)
+  test(`a rollback with data ends as ${state} if ${service} crashes after each start for ${crashesForMs} ms`, async () => {
+    const scene = await startWithoutMigration()
+    await scene.deploy(withoutMigration(2))
+    const earlier = [...scene.starts]
+    const release = await scene.begin(WITH_DATA)
+    for (let passedMs = 0; passedMs < Math.min(crashesForMs, 120_000); passedMs += 2_000) {
+      const restarted = scene.running(service).filter((start) => !earlier.includes(start))
+      await scene.run(2_000)
+      for (const { worker, taskId } of restarted) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    }
+    const { State, Steps, Notes } = await scene.end(release)
+    assert.equal(State, state)
+    assert.equal(Steps.find((step) => step.State === 'failed')?.Name, state === 'failed' ? service : undefined)
+    assert.match(Notes.join(), /to undo it, run "essaim stack rollback --data shop 2"/)
+  })
 
 test('all volumes of a task get one point, although the migration mounts only one of them', async () => {
   const changes = { web: { replicas: 1, uploads: ['shop_files', 'shop_photos'] } }
