@@ -12,6 +12,7 @@ import { isPlaceholder, usesContexts } from '../../shared/base/built-images.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming, withSubject, hasClass } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, wantedStackFromJson } from '../convert/releases.ts'
@@ -23,6 +24,7 @@ import { findEmptyData } from './empty-data.ts'
 import { withImage, type PinnedSpec } from './image-pinning.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { findOpenPorts } from './open-ports.ts'
+import { listPointWarnings } from './point-warnings.ts'
 import type { PortLookup } from './route-ports.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
 
@@ -224,7 +226,9 @@ async function readWanted(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: str
   const doubts = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...wanted, services, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
-  return { wanted: value, emptyData, warnings: [...warnings, ...doubts] }
+  const hasMounts = services.some(({ spec }) => listDataMounts(spec?.task).length > 0)
+  const ofPoints = hasMounts ? await listPointWarnings(deps, stack, ctx.signal) : []
+  return { wanted: value, emptyData, warnings: [...warnings, ...doubts, ...ofPoints] }
 }
 
 /** The newest release that has built a service decides. @param contents the newest first */
