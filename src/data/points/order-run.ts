@@ -75,6 +75,7 @@ export class OrderRun {
         await this.#capture(open)
       } catch (error) {
         if (declared.length === 0 || declared.length === open.length) throw error
+        await this.#deleteIncomplete(open)
         // A best-effort point that has joined a declared one must not make it fail.
         await this.#fail(
           open.filter((volume) => !isDeclared(volume)),
@@ -87,7 +88,7 @@ export class OrderRun {
     })
   }
 
-  /** A crash may have sealed only some volumes of a point. The others must not get a later moment under the same id. */
+  /** A crash or an error may have sealed only some volumes of a point. The others must not get a later moment under the same id. */
   async #deleteIncomplete(volumes: readonly OrderedVolume[]): Promise<void> {
     const sealed = volumes.flatMap(({ id, pointOrder }) => this.#parts.store.find(id, pointOrder.id) ?? [])
     if (sealed.length < volumes.length) for (const { data } of sealed) await this.#components.kept.delete(data)

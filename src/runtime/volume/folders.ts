@@ -62,6 +62,9 @@ export interface VolumeRecord {
   readonly revivedAs?: string
 }
 
+/** Version 0.2.0 would restore the large files of an incremental point as zeros. It ignores a record without a name. */
+type StoredRecord = VolumeRecord | { readonly incremental: VolumeRecord }
+
 /** A record with the folder in which it is now. */
 export interface PlacedRecord extends VolumeRecord {
   readonly folder: string
@@ -183,7 +186,8 @@ export class VolumeFolders {
   }
 
   write({ folder, ...record }: PlacedRecord): Promise<void> {
-    return writeDurably(recordPathOf(folder), JSON.stringify(record))
+    const stored: StoredRecord = record.point?.increment ? { incremental: record } : record
+    return writeDurably(recordPathOf(folder), JSON.stringify(stored))
   }
 
   /** Moves a volume in one durable step. Fails if `target` has any content. */
@@ -251,7 +255,8 @@ export function checkName(name: string): void {
 /** Returns undefined if there is no record. @throws data-loss `record-corrupt`; the system's error */
 function readVolume(folder: string): PlacedRecord | undefined {
   const parse = (text: string): PlacedRecord | undefined => {
-    const record = JSON.parse(text) as VolumeRecord
+    const stored = JSON.parse(text) as StoredRecord
+    const record = 'incremental' in stored ? stored.incremental : stored
     const isWhole =
       isText(record.name) && isObject(record.labels) && (record.options === null || isObject(record.options))
     return isWhole ? { ...record, folder } : undefined
