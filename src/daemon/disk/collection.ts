@@ -136,11 +136,11 @@ export class DiskCollection implements Evictions {
 
   async #drain({ kind, data }: Offer, plan: EvictionPlan): Promise<void> {
     const { settle, logger } = this.#parts
-    const { place, minAgeMs, reason } = plan
+    const { place, minAgeMs, reason, stack } = plan
     for (;;) {
       const space = this.measure(place)
       const lackingBytes = plan.computeLack(space, kind)
-      const evicted = lackingBytes > 0 && (await data.yieldOne({ lackingBytes, minAgeMs, space }))
+      const evicted = lackingBytes > 0 && (await data.yieldOne({ lackingBytes, minAgeMs, space, stack }))
       if (evicted === false) return
       await settle()
       const what = evicted === true ? undefined : evicted

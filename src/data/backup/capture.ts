@@ -29,7 +29,7 @@ export interface CaptureComponents {
   readonly disk: Pick<ClusterDisk, 'find'>
   readonly volumes: Pick<VolumeService, 'onEvent'>
   /** Evicts spare data and grows the pool, so that so many more bytes fit into a directory, if that is possible. */
-  makeRoom?(folder: string, bytes: number, purpose?: 'test copy'): Promise<void>
+  makeRoom?(folder: string, bytes: number, purpose?: 'test copy' | 'data copy'): Promise<void>
   /** Captures volumes without a copy. Returns undefined unless their driver can do that for all of them. */
   snapshot?(names: readonly string[], signal: AbortSignal): Promise<Capture | undefined>
 }

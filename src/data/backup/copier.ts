@@ -1,7 +1,9 @@
 /** Fills new volumes with copies of other volumes on this node, which stay in use. */
 import assert from 'node:assert/strict'
 import type { VolumeOperation_Copy as Copy } from '../../../proto/gen/objects.ts'
+import { DISK_LIMITS } from '../../shared/base/disk-limits.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
+import { COPY_TERMS } from '../../shared/disk/plan.ts'
 import { claimSpace, copyFolder, usedSpace } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { copyVolumes, requireVolume, type CaptureComponents } from './capture.ts'
@@ -56,9 +58,11 @@ async function copyTogether(components: CaptureComponents, jobs: readonly Volume
   const bytes = sizes.reduce((sum, size) => sum + size, 0)
   using claims = new DisposableStack()
   const signals = jobs.map(({ signal }) => signal)
-  for (const folder of folders.values()) {
-    await components.makeRoom?.(folder, bytes, 'test copy')
-    signals.push(claims.use(await claimSpace(clock, folder, { bytes, purpose: 'the copy' })).signal)
+  for (const { path: folder, driver } of jobs.map(({ staged }) => staged)) {
+    // The pool grows on demand, so it never has much free space.
+    const limit = driver.name === 'local' ? COPY_TERMS['data copy'].limit : DISK_LIMITS.copies
+    await components.makeRoom?.(folder, bytes, 'data copy')
+    signals.push(claims.use(await claimSpace(clock, folder, { bytes, purpose: 'the copy', limit })).signal)
   }
   const signal = AbortSignal.any(signals)
   await using snapshot = await components.snapshot?.([...folders.keys()], signal)

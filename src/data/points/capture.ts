@@ -69,7 +69,7 @@ export class PointCapture implements AsyncDisposable {
     if (bytes > maxBytes) throw resourceExhausted('too-large', `it is larger than ${formatSize(maxBytes)}`)
     let draft = await this.#continueNewest(volume, live, bytes, terms)
     if (draft === undefined) {
-      await this.#space.require({ purpose, place, bytes })
+      await this.#space.require({ purpose, place, bytes, stack: volume.origin?.stack })
       draft = await this.#createDraft(volume, live, bytes)
     }
     const { copy } = draft
@@ -80,7 +80,7 @@ export class PointCapture implements AsyncDisposable {
   async #continueNewest(volume: Volume, live: LiveVolume, bytes: number, terms: Terms): Promise<Draft | undefined> {
     const { purpose, signal } = terms
     if (!isIncremental(volume, live, bytes) || this.#store.listIncremental(volume.id).length === 0) return undefined
-    await this.#space.require({ purpose, place: 'disk', bytes: 0 })
+    await this.#space.require({ purpose, place: 'disk', bytes: 0, stack: volume.origin?.stack })
     const newest = this.#store.listIncremental(volume.id).at(-1)
     if (newest === undefined) return undefined
     try {
@@ -129,7 +129,7 @@ export class PointCapture implements AsyncDisposable {
       copy instanceof PointCopy
         ? await copy.measureGrowth(signal)
         : volumeBytes - (await usedSpace(copy.target, signal))
-    if (bytes > 0) await this.#space.require({ purpose, place: 'disk', bytes })
+    if (bytes > 0) await this.#space.require({ purpose, place: 'disk', bytes, stack: draft.volume.origin?.stack })
   }
 
   /** @throws resource-exhausted `no-space` before `work` takes the space that the services need */

@@ -1,9 +1,9 @@
 /** Offers restore points for eviction, and asks for the space of new ones and of restores. src/shared/disk decides. */
 import { dirname } from 'node:path'
-import { PointKind } from '../../../proto/gen/objects.ts'
+import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
 import { measureFreed, usedSpace } from '../../runtime/volume/index.ts'
 import type { PointUsage } from '../../shared/api-types/system.ts'
-import { bestEffortSync } from '../../shared/base/best-effort.ts'
+import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { DISK_LIMITS, findLack, type Amount, type Space } from '../../shared/base/disk-limits.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
@@ -14,13 +14,14 @@ import { formatSize } from '../../shared/base/units.ts'
 import {
   computeCopyLack,
   COPY_TERMS,
+  findGrowingStack,
   isLastingShortage,
   isRunningOut,
   listSignificant,
   POINT_RANKS,
 } from '../../shared/disk/plan.ts'
 import { planForCopy, planForLiveData, planForShortage } from '../../shared/disk/plan.ts'
-import type { Baseline, CopyNeed, Place, PointRank } from '../../shared/disk/plan.ts'
+import type { Baseline, CopyNeed, Place, PointRank, SpareKind } from '../../shared/disk/plan.ts'
 import { findOverBudget, rankForDeletion } from '../../shared/disk/retention.ts'
 import { REPLICATED } from '../../shared/replication/index.ts'
 import type { PointComponents } from './contract.ts'
@@ -36,6 +37,8 @@ const PLACES = ['pool', 'disk'] as const
 const CACHE_ESTIMATE_MS = 60_000
 /** While space is short, the volumes are measured this often. That reads all their folders. */
 const BASELINE_PERIOD_MS = 5 * 60_000
+/** The disk keeps filling while the cause of a shortage is measured. */
+const GROWTH_TIMEOUT_MS = 3_000
 /** A deletion of one of the last points is reported for this time. */
 const LOSS_SHOWN_MS = 24 * 3_600_000
 const LOSSES_KEPT = 10
@@ -63,6 +66,8 @@ export class PointSpace {
   readonly #components: PointComponents
   readonly #store: PointStore
   readonly #baselines = new Map<Place, Baseline & Expiring>()
+  /** The volumes with their reported sizes, from the last time at which space was not short. */
+  readonly #beforeShortage = new Map<Place, readonly Volume[]>()
   /** By place and volume id. The files of a point never change. */
   readonly #measurements = new Map<string, Measurement>()
   #caches: (Expiring & { readonly bytes: Promise<number> }) | undefined
@@ -79,7 +84,7 @@ export class PointSpace {
     })
     for (const place of PLACES)
       for (const rank of POINT_RANKS)
-        components.evictions.register(rank, { yieldOne: () => this.#evictOne(place, rank) }, place)
+        components.evictions.register(rank, { yieldOne: ({ stack }) => this.#evictOne(place, rank, stack) }, place)
   }
 
   /** Call this every few seconds. */
@@ -95,12 +100,34 @@ export class PointSpace {
   }
 
   async #endShortage(place: Place): Promise<void> {
-    const { evictions } = this.#components
-    if (!isLastingShortage(evictions.measure(place), sum([...this.#temporary.values()]))) return
-    if ((await this.#listEvictable(place, 'restore-points')).length === 0) return
+    const { evictions, assigned } = this.#components
+    const isShort = isLastingShortage(evictions.measure(place), sum([...this.#temporary.values()]))
+    if (!isShort) this.#beforeShortage.set(place, assigned())
+    if (!isShort || (await this.#listEvictable(place, 'restore-points')).length === 0) return
     // The disk may be what keeps the pool from growing.
     if (place === 'pool') await evictions.apply(planForShortage('disk', 'old-logs'))
-    await evictions.apply(planForShortage(place, 'restore-points'))
+    await evictions.apply({ ...planForShortage(place, 'restore-points'), stack: await this.#findCause(place) })
+  }
+
+  /** Returns the stack that fills a place. Measures nothing if all points belong to one stack. */
+  async #findCause(place: Place): Promise<string | undefined> {
+    const { assigned, disk } = this.#components
+    const stacks = new Set(this.#listRanked(place, POINT_RANKS).map(({ volume }) => volume.origin?.stack))
+    if (stacks.size < 2) return undefined
+    const before = this.#beforeShortage.get(place) ?? assigned()
+    const timeout = AbortSignal.timeout(GROWTH_TIMEOUT_MS)
+    const volumes = []
+    for (const { id, name, origin, sizeBytes } of assigned()) {
+      const live = disk.find(name)
+      if (live === undefined || placeOf(live.driver.name) !== place) continue
+      let bytes = sizeBytes
+      await bestEffort('measure a volume', async () => {
+        bytes = await usedSpace(live.path, timeout)
+      })
+      const earlierBytes = before.find((volume) => volume.id === id)?.sizeBytes ?? 0
+      volumes.push({ stack: origin?.stack ?? '', grownBytes: bytes - earlierBytes })
+    }
+    return findGrowingStack(volumes)
   }
 
   /** Runs a periodic copy. It is aborted, and must delete its draft, if any other copy lacks space meanwhile. */
@@ -134,7 +161,7 @@ export class PointSpace {
   async makeRoomIn(
     folder: string,
     bytes: number,
-    purpose: 'restore or backup' | 'move' | 'test copy' = 'restore or backup',
+    purpose: 'restore or backup' | 'move' | 'test copy' | 'data copy' = 'restore or backup',
   ): Promise<void> {
     const { snapshots, makeRoom } = this.#components
     const place = snapshots.isInPool(folder) ? 'pool' : 'disk'
@@ -246,7 +273,7 @@ export class PointSpace {
     if (!isRunningOut(before, space)) return
     const now = await this.#takeBaseline(place, space, signal)
     if (place === 'pool') await evictions.apply(planForShortage('disk', 'old-logs'))
-    await evictions.apply(planForLiveData(place, before, now))
+    await evictions.apply({ ...planForLiveData(place, before, now), stack: await this.#findCause(place) })
   }
 
   /** With plenty of space, the sizes that the node has reported are exact enough. An unknown one proves no growth. */
@@ -288,9 +315,9 @@ export class PointSpace {
    * Returns the points up to a rank whose eviction would help, in their order. The points of a volume share their files, so
    * they help together or not at all.
    */
-  async #listEvictable(place: Place, last: PointRank): Promise<readonly (StoredPoint & Amount)[]> {
+  async #listEvictable(place: Place, last: SpareKind): Promise<readonly (StoredPoint & Amount)[]> {
     const all = this.#listRanked(place, POINT_RANKS)
-    const allowed = this.#listRanked(place, POINT_RANKS.slice(0, POINT_RANKS.indexOf(last) + 1))
+    const allowed = this.#listRanked(place, POINT_RANKS.slice(0, POINT_RANKS.findIndex((rank) => rank === last) + 1))
     const series = Map.groupBy(all, ({ volume }) => `${place}/${volume.id}`)
     for (const key of this.#measurements.keys())
       if (key.startsWith(place) && !series.has(key)) this.#measurements.delete(key)
@@ -332,8 +359,9 @@ export class PointSpace {
     return amounts
   }
 
-  async #evictOne(place: Place, last: PointRank): Promise<string | false> {
-    const point = (await this.#listEvictable(place, last)).find((each) => !this.#store.isInUse(each))
+  async #evictOne(place: Place, last: PointRank, stack: string | undefined): Promise<string | false> {
+    const points = (await this.#listEvictable(place, last)).filter((each) => !this.#store.isInUse(each))
+    const point = points.find(({ volume }) => (volume.origin?.stack ?? '') === stack) ?? points[0]
     if (point === undefined) return false
     const isProtected = this.#listProtected(place).some(({ data }) => data.dataId === point.data.dataId)
     await this.#delete(point)

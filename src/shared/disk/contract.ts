@@ -2,7 +2,7 @@
 import type { Space } from '../base/disk-limits.ts'
 import type { EvictionPlan, Place, SpareKind } from './plan.ts'
 
-export interface Shortage extends Pick<EvictionPlan, 'minAgeMs'> {
+export interface Shortage extends Pick<EvictionPlan, 'minAgeMs' | 'stack'> {
   readonly lackingBytes: number
   readonly space: Space
 }

@@ -41,6 +41,8 @@ export interface EvictionPlan {
   readonly kinds: readonly SpareKind[]
   /** Younger leftovers of tasks stay. */
   readonly minAgeMs: number
+  /** The stack that takes the space. Within each rank, its points are evicted first. */
+  readonly stack?: string | undefined
   /** Returns how many bytes this kind should still free. */
   computeLack(space: Space, kind: SpareKind): number
 }
@@ -111,13 +113,13 @@ export function planForRetry(before: Space, isPreview: boolean): EvictionPlan {
   }
 }
 
-export interface CopyNeed {
+export interface CopyNeed extends Pick<EvictionPlan, 'stack'> {
   readonly purpose: keyof typeof COPY_TERMS
   readonly place: Place
   readonly bytes: number
 }
 
-/** How far a copy may fill the disk, and the last rank of points that it may evict. */
+/** How far a copy may fill the disk, and the last kind that it may evict. */
 export const COPY_TERMS = {
   'periodic point': { limit: DISK_LIMITS.periodic, last: 'old-periodic-points' },
   'best-effort point': { limit: DISK_LIMITS.short, last: 'best-effort-points' },
@@ -126,10 +128,12 @@ export const COPY_TERMS = {
   'restore point': { limit: DISK_LIMITS.short, last: 'last-best-effort-points' },
   // A user waits for a restore, so it may fill the disk further than a precaution may.
   'restore or backup': { limit: DISK_LIMITS.copies, last: 'restore-points' },
-  // For a preview, a staging stack, or the test of a backup.
+  // For a preview or a staging stack. It stays, so it must not make space short either.
+  'data copy': { limit: DISK_LIMITS.short, last: 'old-releases' },
+  // For the test of a backup.
   'test copy': { limit: DISK_LIMITS.copies, last: 'old-periodic-points' },
   move: { limit: DISK_LIMITS.moves, last: 'restore-points' },
-} as const satisfies Record<string, { limit: SpaceLimit; last: PointRank }>
+} as const satisfies Record<string, { limit: SpaceLimit; last: SpareKind }>
 
 /** Returns how many bytes must be freed for a copy; 0 or less if it fits. */
 export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): number =>
@@ -141,12 +145,14 @@ export const computeCopyLack = ({ purpose, bytes }: CopyNeed, space: Space): num
  * @param spareBytes how much the kinds up to `last` can free. It does not count unused images, so a restore tries those
  */
 export function planForCopy(need: CopyNeed, space: Space, spareBytes: number, last: SpareKind): EvictionPlan {
-  const { purpose, place, bytes } = need
+  const { purpose, place, bytes, stack } = need
   const whenTooLarge = purpose === 'restore or backup' || purpose === 'move' ? upTo('moved-volumes') : []
   // Periodic points come all day. They would leave no cache and no old release.
-  const allowed = deletableUpTo(last).filter((kind) => purpose !== 'periodic point' || kind === 'old-periodic-points')
+  const allowed = deletableUpTo(last)
+    .filter((kind) => upTo(COPY_TERMS[purpose].last).includes(kind))
+    .filter((kind) => purpose !== 'periodic point' || kind === 'old-periodic-points')
   const kinds = computeCopyLack(need, space) <= spareBytes ? allowed : whenTooLarge
-  return { reason: `a ${purpose} needs space`, place, kinds, ...untilFits(bytes, COPY_TERMS[purpose].limit) }
+  return { reason: `a ${purpose} needs space`, place, kinds, stack, ...untilFits(bytes, COPY_TERMS[purpose].limit) }
 }
 
 /** A backup, or a look into old data, must not evict restore points only because its copy makes space short for a while. */
@@ -168,6 +174,16 @@ export function planForMovedCopies(): EvictionPlan {
     kinds: ['moved-volumes'],
     ...untilFits(0, DISK_LIMITS.fillingUp),
   }
+}
+
+/** Returns the stack whose volumes have grown most; undefined if none has grown. */
+export function findGrowingStack(
+  volumes: readonly { readonly stack: string; readonly grownBytes: number }[],
+): string | undefined {
+  const byStack = new Map<string, number>()
+  for (const { stack, grownBytes } of volumes) byStack.set(stack, (byStack.get(stack) ?? 0) + grownBytes)
+  const [largest] = [...byStack].filter(([, bytes]) => bytes > 0).sort(([, a], [, b]) => b - a)
+  return largest?.[0]
 }
 
 /** The state of a place at one time. Two of them show who has used its space. */
