@@ -3342,7 +3342,7 @@ components:
         ID:
           type: string
         DataTime:
-          description: "With `At`: the time of the data."
+          description: "With `At` or `Point`: the time of the data."
           type: string
           format: date-time
         RunsServer:
@@ -5987,6 +5987,9 @@ components:
           type: boolean
         At:
           description: Runs without a network, on a copy of the newest restore point or backup up to this time.
+          type: string
+        Point:
+          description: Works as `At`, with this entry of the volume's history.
           type: string
       required:
         - Service

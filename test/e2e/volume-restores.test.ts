@@ -78,7 +78,8 @@ test('one command reads earlier data, reaches no live service, and leaves nothin
   )
   assert.equal(rows.trim(), '3')
   const script = 'cat /uploads/file; rm /uploads/file; cat /proc/net/route | wc -l'
-  assert.match(await run(`essaim stack run --at 1s --entrypoint sh shop web -c '${script}'`), /^old\n[01]\s*$/)
+  const point = (await run('essaim volume history --format {{.ID}} shop_uploads | grep release-2')).trim()
+  assert.match(await run(`essaim stack run --point ${point} --entrypoint sh shop web -c '${script}'`), /^old\n[01]\s*$/)
   assert.equal(await queryShop(m1, READ_ORDERS), '0')
   await eventually('the copies to be gone', async () => (await describe()) === initial)
   await users.add('other', '--role deployer --stack blog')

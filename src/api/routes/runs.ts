@@ -17,9 +17,14 @@ const RETRY_MS = 1_000
 export interface RunRouteDeps {
   readonly control: ControlClient
   readonly clock: Clock
-  /** Chooses the restore points or backups for a run with `At`. A deployer must get only those of its stacks. */
+  /** Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only those of its stacks. */
   readonly chooseServiceData: (
-    wanted: { readonly stack: string; readonly service: string; readonly atMs: number },
+    wanted: {
+      readonly stack: string
+      readonly service: string
+      readonly atMs: number
+      readonly ids: readonly string[]
+    },
     call: { readonly deployer: StoredUser | undefined; readonly signal: AbortSignal },
   ) => Promise<StartRestoreRequest>
 }
@@ -56,9 +61,12 @@ async function chooseEarlierData(
   ctx: RouteCall<'POST /stacks/{name}/runs'>,
 ) {
   const { params, body, signal } = ctx
-  if (body.At === undefined) return undefined
+  if (body.At === undefined && body.Point === undefined) return undefined
+  if (body.At !== undefined && body.Point !== undefined) throw invalidArgument('bad-run', 'use either --point or --at')
+  if (body.Point === '') throw invalidArgument('bad-run', 'Point (--point) must not be empty')
   if (body.At === '') throw invalidArgument('bad-run', 'At (--at) must not be empty')
-  const wanted = { stack: params.name, service: body.Service, atMs: parseTime(body.At, clock.wallMs()) }
+  const atMs = body.At === undefined ? 0 : parseTime(body.At, clock.wallMs())
+  const wanted = { stack: params.name, service: body.Service, atMs, ids: body.Point === undefined ? [] : [body.Point] }
   return await chooseServiceData(wanted, { deployer: deployerOf(ctx), signal })
 }
 

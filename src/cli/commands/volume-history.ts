@@ -1,5 +1,5 @@
 /** The commands `essaim volume history`, `restore` and `point`, and the flag `--purge`, which docker does not have. */
-import { describeEntry, type VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
+import { describeEntry, FIRST_POINT, type VolumeHistoryEntry } from '../../shared/api-types/volume-history.ts'
 import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec } from '../command.ts'
 import { printListing, type Fields } from '../output/listing.ts'
@@ -21,13 +21,16 @@ export const history: CommandSpec = {
       Time: ['TIME', ({ Time }) => inSeconds(Time)],
       Age: ['AGE', ({ Time }) => formatAge(Time, cli.now())],
       Kind: ['KIND', describeEntry],
-      Release: ['RELEASE', ({ Release }) => (Release === 0 ? '' : String(Release))],
+      Release: ['DATA OF RELEASE', ({ Release }) => (Release === 0 ? '' : String(Release))],
       Node: ['NODE', ({ Node }) => Node],
       Size: ['SIZE', ({ Size }) => (Size < 0 ? 'N/A' : humanSize(Size, 3))],
     }
     const columns = `{{.ID}}\t{{.Time}}\t{{.Age}}\t${volume === '' ? '{{.Name}}' : '{{.Kind}}'}\t{{.Release}}\t{{.Node}}\t{{.Size}}`
     for (const node of SilentNodes)
       cli.stderr.write(`WARNING: node ${node} does not answer, so its restore points are not listed\n`)
+    const isEmpty = volume !== '' && Entries.length + SilentNodes.length === 0
+    if (isEmpty && options['format'] === undefined)
+      cli.stderr.write(`Volume ${volume} has no restore point and no backup; ${FIRST_POINT}.\n`)
     return printListing(cli, options, Entries, { fields, columns, quiet: ({ ID }) => ID })
   },
 }

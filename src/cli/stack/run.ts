@@ -37,6 +37,7 @@ export const stackRunCommand: CommandSpec = {
     { flags: '-i, --interactive', hidden: true, help: 'Has no effect: the input is always passed on' },
     { flags: '-t, --tty', hidden: true, help: 'Has no effect: a terminal is used if there is one' },
     { flags: '-T, --no-tty', help: 'Use pipes, also at a terminal' },
+    { flags: '--point <id>', help: 'Like --at, with this entry of "essaim volume history"' },
     { flags: '--rm', hidden: true, help: 'Has no effect: the container is always removed' },
     { flags: '-u, --user <string>', help: 'User name or UID (<name|uid>[:<group|gid>])' },
     { flags: '-w, --workdir <string>', help: 'Working directory inside the container' },
@@ -66,6 +67,7 @@ function toOverrides(flags: Flags, cli: Cli): Omit<StackRunRequest, 'Service'> {
     Entrypoint: entrypoint === '' ? [''] : splitWords(entrypoint ?? '', '--entrypoint'),
     Env: (flags.list('env') ?? []).flatMap((entry) => envEntry(entry, cli.env)),
     At: resolveTimeOfDay(flags.text('at'), cli.now()),
+    Point: flags.text('point'),
     User: flags.text('user') ?? '',
     WorkingDir: flags.text('workdir') ?? '',
   }

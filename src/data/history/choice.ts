@@ -210,8 +210,10 @@ function incomplete(reference: string, { hostname }: NodeName): Error {
 }
 
 function nothingToRestore(reference: string, oldest: HistoryItem | undefined): Error {
-  const detail = oldest ? ` that old; the oldest data is from ${oldest.entry.Time}` : `; ${seeHistory(reference)}`
-  return notFound('no-restore-point', `volume ${reference} has nothing to restore${detail}`)
+  const problem = oldest
+    ? `has no data that old; the oldest is from ${oldest.entry.Time.slice(0, 19)}Z (--point ${oldest.entry.ID})`
+    : `has nothing to restore; ${seeHistory(reference)}`
+  return notFound('no-restore-point', `volume ${reference} ${problem}`)
 }
 
 function needsChoice(doubt: string, reference: string, { entry }: HistoryItem): Error {

@@ -98,7 +98,11 @@ function toRestoreRequest(items: readonly HistoryItem[], { deployer }: HistoryCa
  */
 export async function chooseServiceData(
   components: HistoryComponents,
-  { stack, service, atMs }: { readonly stack: string; readonly service: string; readonly atMs: number },
+  {
+    stack,
+    service,
+    ...wish
+  }: { readonly stack: string; readonly service: string; readonly atMs: number; readonly ids: readonly string[] },
   call: HistoryCall,
 ): Promise<StartRestoreRequest> {
   const { featureLevel } = await components.control.getCluster({ reference: '' }, call.signal)
@@ -123,7 +127,7 @@ export async function chooseServiceData(
   const references = volumes
     .filter(({ id }) => withHistory.includes(id))
     .map(({ name, hostname }) => `${name}@${hostname}`)
-  return toRestoreRequest(chooseTogether(catalog, references, { ids: [], atMs }), call)
+  return toRestoreRequest(chooseTogether(catalog, references, wish), call)
 }
 
 async function chooseItems(

@@ -1,5 +1,6 @@
 /** Works out for each volume how much of its data a mistake, or the loss of its node, would cost now. */
 import type { VolumeDetails } from '../../../proto/gen/control.ts'
+import type { Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeLoss } from '../../shared/api-types/volume-history.ts'
 import type { HistoryComponents } from './index.ts'
 
@@ -7,6 +8,10 @@ import type { HistoryComponents } from './index.ts'
 const TIMEOUT_MS = 2_000
 
 const toSeconds = (ms: number): number => (ms === Infinity ? -1 : Math.max(0, Math.ceil(ms / 1_000)))
+
+/** The data that a restore or an upgrade has replaced is itself a precaution, and needs none. */
+const isUnusedOldData = ({ name, claims, hasContainers }: Volume): boolean =>
+  /\.before-[^.]+$/.test(name) && claims.length === 0 && !hasContainers
 
 export async function listLosses(
   { clock, control, peers }: HistoryComponents,
@@ -23,7 +28,7 @@ export async function listLosses(
   const replies = new Map(answers.map(({ nodeId, reply }) => [nodeId, reply]))
   return volumes.flatMap((details) => {
     const { volume, hasBackup } = details
-    if (volume === undefined) return []
+    if (volume === undefined || isUnusedOldData(volume)) return []
     const backupMs = hasBackup ? clock.wallMs() - (backedUpAtMs.get(volume.id) ?? -Infinity) : Infinity
     const reply = replies.get(volume.nodeId)
     const { ageMs = Infinity, obstacle = '' } = reply?.find(({ volumeId }) => volumeId === volume.id) ?? {}

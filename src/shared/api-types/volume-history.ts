@@ -24,6 +24,9 @@ export function formatLoss(seconds: number): string {
   return seconds < 2 * 86_400 ? `${Math.ceil(seconds / 3_600)} h` : `${Math.ceil(seconds / 86_400)} days`
 }
 
+export const FIRST_POINT =
+  'the first point usually comes five minutes after "essaim stack deploy", and "essaim volume point create" makes one now'
+
 const USE_SNAPSHOTS = 'the driver "replicated" has no such limit'
 
 /** Each text continues a sentence whose subject is the volume. */

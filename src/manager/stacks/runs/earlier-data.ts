@@ -2,6 +2,7 @@
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { ContainerSpec, Mount, MountType, Volume, type Task } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
+import { FIRST_POINT } from '../../../shared/api-types/volume-history.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
 import { EARLIER_DATA_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
@@ -9,6 +10,7 @@ import type { DataSource } from '../../backup/restores.ts'
 import { containerOf } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { isVolumeOf, trackedMounts, writableMounts } from '../../volumes/mounts.ts'
+import { listServices } from '../releases/records.ts'
 import type { TaskModel } from './model.ts'
 import { toCommandTask, type NewOneOff } from './tasks.ts'
 
@@ -28,6 +30,7 @@ export function toEarlierTask(
   const own = database === '' ? request : { ...request, command: [], env: [], user: '', workingDir: '', tty: false }
   const task = toCommandTask(view, model, own, identity)
   const copied = matchSources(task, request.sources)
+  if (copied.size === 0) throw noEarlierData(view, model, request.stack)
   const nodeId = chooseNode(view, [...copied.values()])
   const volumes = [...copied].map(([target, { original, kind }]) => {
     const operation = { id: task.id, nodeId, kind }
@@ -39,6 +42,15 @@ export function toEarlierTask(
     spec: task.spec && { ...task.spec, runtime: { $case: 'container', value: isolate(model, task, copied) } },
     oneOff: task.oneOff && { ...task.oneOff, earlier: { volumes: Object.fromEntries(volumes), database } },
   }
+}
+
+/** People first try the service with their application, although its data is in that of the database. */
+function noEarlierData(view: ReadView, model: TaskModel, stack: string): Error {
+  const writers = listServices(view, stack).filter(({ spec }) =>
+    trackedMounts(spec?.task).some(({ readOnly }) => !readOnly),
+  )
+  const advice = writers.length === 0 ? '' : `; run the command in ${writers.map(nameOf).sort().join(' or ')}`
+  return notFound('no-restore-point', `service ${nameOf(model)} has no named volume with earlier data${advice}`)
 }
 
 function findDatabaseKind(view: ReadView, { spec, service }: TaskModel): string {
@@ -53,12 +65,12 @@ function matchSources(task: Task, sources: readonly DataSource[]): ReadonlyMap<s
   for (const { source: name, target, readOnly, volume } of trackedMounts(task.spec)) {
     const source = sources.find(({ original }) => isVolumeOf(name, task, original))
     if (source === undefined && readOnly) continue
-    if (source === undefined) throw notFound('no-restore-point', `volume ${name} has no restore point and no backup`)
+    if (source === undefined)
+      throw notFound('no-restore-point', `volume ${name} has no restore point and no backup; ${FIRST_POINT}`)
     if (volume?.subpath)
       throw failedPrecondition('cannot-run', `--at cannot mount a subpath of ${name}; use "essaim volume restore --as"`)
     matched.set(target, source)
   }
-  if (matched.size === 0) throw notFound('no-restore-point', 'the service has no named volume with earlier data')
   return matched
 }
 

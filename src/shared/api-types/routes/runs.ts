@@ -16,12 +16,14 @@ export const StackRunRequest = z.strictObject({
   Tty: z.optional(FLAG),
   /** Runs without a network, on a copy of the newest restore point or backup up to this time. */
   At: z.optional(TEXT),
+  /** Works as `At`, with this entry of the volume's history. */
+  Point: z.optional(TEXT),
 })
 export type StackRunRequest = Infer<typeof StackRunRequest>
 
 export const CreatedRun = z.object({
   ID: TEXT,
-  /** With `At`: the time of the data. */
+  /** With `At` or `Point`: the time of the data. */
   DataTime: z.optional(TIME),
   /** The container runs the service's database on that data, instead of `Cmd`. At `running`, start the command with an exec. */
   RunsServer: z.optional(FLAG),
