@@ -75,7 +75,7 @@ async function evictMovedCopy({ cluster }: Volumes): Promise<string | false> {
   return oldest.name
 }
 
-async function expireMovedCopies(
+export async function expireMovedCopies(
   { volumes: { cluster }, collection }: Pick<MoveNeeds, 'volumes' | 'collection'>,
   nowMs: number,
 ) {

@@ -15,8 +15,12 @@ import {
   Volume,
   VolumeOperation,
 } from '../../../../proto/gen/objects.ts'
+import type { DataCheckDeps } from '../../../../src/api/routes/data-checks.ts'
+import { listPointWarnings } from '../../../../src/api/routes/point-warnings.ts'
 import { DiskCollection } from '../../../../src/daemon/disk/collection.ts'
 import { diskSpaceSync } from '../../../../src/shared/base/disk-reserve.ts'
+import type { CaptureComponents } from '../../../../src/data/backup/capture.ts'
+import { VolumeCopier } from '../../../../src/data/backup/copier.ts'
 import { RestorePoints } from '../../../../src/data/points/index.ts'
 import { PointSnapshots } from '../../../../src/data/replication/point-snapshots.ts'
 import { Pool } from '../../../../src/data/replication/pool.ts'
@@ -97,7 +101,7 @@ const fill = (file: string, leftBytes: number): void => writeFileSync(file, Buff
 const equalsNewestPoint = () => equalsKeptData(points.store.list().at(-1)!.data, fileOf('db', '.'), clock, signal)
 const rewrite = (byte: number): void => writeFileSync(fileOf('db'), Buffer.alloc(statSync(fileOf('db')).size, byte))
 
-async function create(name: string, content: string | Buffer): Promise<void> {
+async function create(name: string, content: string | Buffer, stack = ''): Promise<void> {
   await volumes.cluster.create({ name, driver: LOCAL, labels: {} })
   writeFileSync(fileOf(name), content)
   const fields = {
@@ -105,7 +109,7 @@ async function create(name: string, content: string | Buffer): Promise<void> {
     name,
     driver: LOCAL,
     nodeId: 'node',
-    origin: { incremental: true, periodicCopies: true },
+    origin: { stack, incremental: true, periodicCopies: true },
     needed: true,
     claims: [{ serviceName: name, slots: [1] }],
   }
@@ -397,6 +401,87 @@ test('the volumes of a point get one moment, although a crash has sealed only on
   assert.deepEqual(listIds(), ['r1', 'r1'])
 })
 
+test('the volumes of a point get one moment, although the first attempt has sealed only one of them', async (t) => {
+  for (const name of ['db', 'log', 'uploads']) await create(name, name)
+  t.mock.method(volumes.kept, 'seal').mock.mockImplementationOnce(() => Promise.reject(new Error('I/O error')), 1)
+  const [db, log] = await Promise.all([
+    order(1, PointGoal.TAKE),
+    order(1, PointGoal.TAKE, { name: 'log' }),
+    order(1, PointGoal.TAKE, { name: 'uploads', isBestEffort: true }),
+  ])
+  assert.equal(db.timeMs, log.timeMs)
+  assert.deepEqual(listIds(), ['r1', 'r1'])
+})
+
+test('the record of a point with blocks has no name, so that version 0.2.0 ignores it', async () => {
+  await create('db', Buffer.alloc(2 * MB, 1))
+  await order(1, PointGoal.TAKE)
+  await restart()
+  const record = JSON.parse(readFileSync(join(points.store.list()[0]!.data.path, '../volume.json'), 'utf8')) as object
+  assert.equal('name' in record, false)
+  assert.ok(await equalsNewestPoint())
+})
+
+/** Gives the stack `shop` the points r1 and r2, and then the stack `blog` r3 and r4. Each takes 6 MB. */
+async function createTwoStacks(): Promise<void> {
+  for (const [name, releases] of Object.entries({ shop: [1, 2], blog: [3, 4] })) {
+    await create(name, Buffer.alloc(6 * MB, 9), name)
+    for (const release of releases) {
+      writeFileSync(fileOf(name), Buffer.alloc(6 * MB, release))
+      await order(release, PointGoal.TAKE, { name })
+    }
+    assign(name, { pointOrder: undefined })
+  }
+  await enforce()
+}
+
+test('within each rank, the points of the stack that fills the disk are evicted first', async () => {
+  await createTwoStacks()
+  for (const [at, [leftBytes, left]] of (
+    [
+      [8 * MB, ['r1', 'r2', 'r4']],
+      [8 * MB, ['r2', 'r4']],
+      [1 * MB, ['r2']],
+    ] as const
+  ).entries()) {
+    fill(fileOf('blog', `rows-${at}`), leftBytes)
+    await enforce()
+    assert.deepEqual(listIds(), left)
+  }
+})
+
+test('a new point evicts one of its own stack before an older one of another stack', async () => {
+  await createTwoStacks()
+  writeFileSync(fileOf('blog'), Buffer.alloc(6 * MB, 5))
+  fill(join(dataRoot, 'image'), 14 * MB)
+  await order(5, PointGoal.TAKE, { name: 'blog' })
+  assert.deepEqual(listIds(), ['r1', 'r2', 'r4', 'r5'])
+})
+
+test('the copy for a preview evicts caches, but fails before it costs any point', async () => {
+  await createTwoStacks()
+  const components: Omit<CaptureComponents, 'workspace'> = {
+    clock,
+    volumes,
+    disk: volumes.cluster,
+    engine: { whileFrozen: (_ids, _limitMs, work) => work() },
+    makeRoom: (folder, bytes, purpose) => points.space.makeRoomIn(folder, bytes, purpose),
+  }
+  const copier = new VolumeCopier(components as CaptureComponents)
+  const copyTo = async (name: string): Promise<void> => {
+    const value = { name: 'shop', dataId: assigned.get('shop')!.secretHash, volumes: 1 }
+    const operation = VolumeOperation.fromPartial({ kind: { $case: 'copy', value } })
+    const staged = await volumes.cluster.stage({ name, driver: LOCAL, labels: {} }, name)
+    await copier.prepare({ volume: Volume.create({ name }), operation, staged, signal, progress: () => undefined })
+  }
+  writeFileSync(join(dataRoot, 'cache'), Buffer.alloc(6 * MB, 1))
+  fill(join(dataRoot, 'image'), 14 * MB)
+  await copyTo('first')
+  await assert.rejects(copyTo('second'), { code: 'no-space' })
+  await enforce()
+  assert.deepEqual(listIds(), ['r1', 'r2', 'r3', 'r4'])
+})
+
 test('a temporary copy that fits evicts no point, although it makes space short', async () => {
   await create('db', Buffer.alloc(6 * MB, 1))
   await order(1, PointGoal.TAKE)
@@ -431,6 +516,22 @@ test('a volume that is too busy is paused less and less often, and says so until
   isTooBusy = () => false
   for (let minute = 0; minute < 12 * 60 && listIds().length === 0; minute += 1) await passMinutes(1)
   assert.equal(points.periodic.listCoverage()[0]!.obstacle, undefined)
+})
+
+test('the plan of a stack names its volumes that are too busy or too large for periodic points', async () => {
+  for (const name of ['db', 'videos']) await create(name, name, 'shop')
+  const deps = {
+    control: { listVolumes: async () => ({ volumes: [...assigned.values()].map((volume) => ({ volume })) }) },
+    peers: { askAll: async () => [{ nodeId: 'node', reply: points.periodic.listCoverage() }] },
+  } as unknown as DataCheckDeps
+  assert.deepEqual(await listPointWarnings(deps, 'shop', signal), [])
+  assign('videos', { sizeBytes: 6e9 })
+  isTooBusy = () => true
+  await passMinutes(6)
+  const [busy, large] = await listPointWarnings(deps, 'shop', signal)
+  assert.match(busy!, /^volume db gets fewer restore points.*"replicated"/)
+  assert.match(large!, /^volume videos is too large.*"replicated"/)
+  assert.deepEqual(await listPointWarnings(deps, 'blog', signal), [])
 })
 
 test('a copy on btrfs shares its blocks with the original', async () => {
