@@ -1461,9 +1461,9 @@ export interface TaskStatus {
 
 /** What a node has observed of a task's connections. */
 export interface TaskLinks {
-  /** Whether it has a TCP port that other containers can reach. Unset while it may still open one. */
-  readonly listens?:
-    | boolean
+  /** The number of its TCP ports and Unix sockets that other containers can reach. Unset while it may still open the first. */
+  readonly sockets?:
+    | number
     | undefined;
   /** The services of its stack whose names it has resolved. */
   readonly serviceIds: readonly string[];
@@ -1559,8 +1559,8 @@ export interface Task {
   readonly readyPorts?:
     | ReadyPorts
     | undefined;
-  /** Without `ready_ports` or a health check, it is ready when it opens any port, because its predecessor had one. */
-  readonly awaitsAnyPort?: boolean | undefined;
+  /** Without `ready_ports` or a health check, it is ready when it listens on this many sockets, as its predecessor did. */
+  readonly awaitedSockets?: number | undefined;
   readonly handover?:
     | Handover
     | undefined;
@@ -11882,13 +11882,13 @@ export const TaskStatus = {
 };
 
 function createBaseTaskLinks(): TaskLinks {
-  return { listens: undefined, serviceIds: [] };
+  return { sockets: undefined, serviceIds: [] };
 }
 
 export const TaskLinks = {
   encode(message: TaskLinks, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    if (message.listens !== undefined) {
-      writer.uint32(8).bool(message.listens);
+    if (message.sockets !== undefined) {
+      writer.uint32(8).uint32(message.sockets);
     }
     for (const v of message.serviceIds) {
       writer.uint32(18).string(v!);
@@ -11908,7 +11908,7 @@ export const TaskLinks = {
             break;
           }
 
-          message.listens = reader.bool();
+          message.sockets = reader.uint32();
           continue;
         case 2:
           if (tag !== 18) {
@@ -11931,7 +11931,7 @@ export const TaskLinks = {
   },
   fromPartial(object: DeepPartial<TaskLinks>): TaskLinks {
     const message = createBaseTaskLinks() as any;
-    message.listens = object.listens ?? undefined;
+    message.sockets = object.sockets ?? undefined;
     message.serviceIds = object.serviceIds?.map((e) => e) || [];
     return message;
   },
@@ -12322,7 +12322,7 @@ function createBaseTask(): Task {
     isDisplaced: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
-    awaitsAnyPort: undefined,
+    awaitedSockets: undefined,
     handover: undefined,
     earlierDatabase: undefined,
     containment: undefined,
@@ -12415,8 +12415,8 @@ export const Task = {
     if (message.readyPorts !== undefined) {
       ReadyPorts.encode(message.readyPorts, writer.uint32(322).fork()).ldelim();
     }
-    if (message.awaitsAnyPort !== undefined) {
-      writer.uint32(1280).bool(message.awaitsAnyPort);
+    if (message.awaitedSockets !== undefined) {
+      writer.uint32(1280).uint32(message.awaitedSockets);
     }
     if (message.handover !== undefined) {
       Handover.encode(message.handover, writer.uint32(1290).fork()).ldelim();
@@ -12640,7 +12640,7 @@ export const Task = {
             break;
           }
 
-          message.awaitsAnyPort = reader.bool();
+          message.awaitedSockets = reader.uint32();
           continue;
         case 161:
           if (tag !== 1290) {
@@ -12738,7 +12738,7 @@ export const Task = {
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)
       : undefined;
-    message.awaitsAnyPort = object.awaitsAnyPort ?? undefined;
+    message.awaitedSockets = object.awaitedSockets ?? undefined;
     message.handover = (object.handover !== undefined && object.handover !== null)
       ? Handover.fromPartial(object.handover)
       : undefined;

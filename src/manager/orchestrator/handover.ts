@@ -1,37 +1,45 @@
 /** Begins the `Handover` of a task that routes need. The drain loop takes it through the further phases. */
 import { HandoverPhase, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/index.ts'
-import { listDependentRoutes } from '../task-rules/route-needs.ts'
+import { findLinks, listDependentRoutes } from '../task-rules/route-needs.ts'
 import { isLost, isServing, isWanted } from '../task-rules/task-life.ts'
 
-/** One transaction creates or stops up to 200 tasks of a service, and the search reads all tasks of its stack. */
-const known = new WeakMap<Service, { readonly index: number; readonly ids: readonly string[] }>()
+interface Demand {
+  readonly routeServiceIds: readonly string[]
+  /** See `TaskLinks`. */
+  readonly sockets?: number | undefined
+}
 
-function findRouteServiceIds(view: ReadView, service: Service | undefined): readonly string[] {
-  if (service === undefined) return []
+/** One transaction creates or stops up to 200 tasks of a service, and the search reads all tasks of its stack. */
+const known = new WeakMap<Service, Demand & { readonly index: number }>()
+
+function findDemand(view: ReadView, service: Service | undefined): Demand {
+  if (service === undefined) return { routeServiceIds: [] }
   const cached = known.get(service)
-  if (cached?.index === view.index) return cached.ids
-  const ids = listDependentRoutes(view, service).map(({ id }) => id)
-  known.set(service, { index: view.index, ids })
-  return ids
+  if (cached?.index === view.index) return cached
+  const routeServiceIds = listDependentRoutes(view, service).map(({ id }) => id)
+  const sockets = routeServiceIds.length > 0 ? findLinks(view, service)?.sockets : undefined
+  const demand = { index: view.index, routeServiceIds, sockets }
+  known.set(service, demand)
+  return demand
 }
 
 /** Returns a new task as it must be stored. */
 export function withJoining(view: ReadView, task: Task): Task {
   const service = view.get('service', task.serviceId)
-  const routeServiceIds = findRouteServiceIds(view, service)
+  const { routeServiceIds, sockets } = findDemand(view, service)
   if (routeServiceIds.length === 0) return task
   return {
     ...task,
     handover: { phase: HandoverPhase.JOINING, routeServiceIds },
-    ...(service?.awaitsPorts && { awaitsAnyPort: true }),
+    ...(service?.awaitsPorts && { awaitedSockets: sockets }),
   }
 }
 
 /** Returns the handover of a task that begins to drain, or undefined if no route needs it. */
 export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover | undefined {
   const service = view.get('service', task.serviceId)
-  const routeServiceIds = findRouteServiceIds(view, service)
+  const { routeServiceIds } = findDemand(view, service)
   if (routeServiceIds.length === 0) return undefined
   const stays = (other: Task): boolean =>
     other.id !== task.id && isServing(other) && isWanted(other) && !isLost(view.get('node', other.nodeId))

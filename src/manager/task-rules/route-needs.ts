@@ -57,7 +57,7 @@ export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLi
   const all = tasks.sort(newestFirst).flatMap(({ status }) => status?.links ?? [])
   if (all.length === 0) return earlierLinks
   return {
-    listens: all.find(({ listens }) => listens !== undefined)?.listens,
+    sockets: all.find(({ sockets }) => sockets !== undefined)?.sockets,
     serviceIds: [...new Set(all.flatMap(({ serviceIds }) => serviceIds))],
   }
 }
@@ -65,7 +65,7 @@ export function findLinks(view: ReadView, { id, earlierLinks }: Service): TaskLi
 /** Returns the other services whose routes need this one. Empty unless it listens: no request waits for a queue worker. */
 export function listDependentRoutes(view: ReadView, service: Service): readonly Service[] {
   if (view.cluster()?.http?.enabled !== true || stackOf(service) === '') return []
-  if (service.jobStatus !== undefined || findLinks(view, service)?.listens !== true) return []
+  if (service.jobStatus !== undefined || (findLinks(view, service)?.sockets ?? 0) === 0) return []
   const { services, needs } = readGraph(view, service)
   const clients = new Set(listReachable(service, services, (server, client) => needs(client, server)))
   return services.filter((each) => clients.has(each) && hasRoutes(each, view))

@@ -48,7 +48,8 @@ import {
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
-import { untilListening } from './ready-ports.ts'
+import { countReachableSockets } from './reachable-sockets.ts'
+import { untilListening, untilSocketsOpen } from './ready-ports.ts'
 import { containerName, templateContext, type TaskNode } from '../../shared/service-spec/templates.ts'
 
 /** The functions of the image service (`runtime/image`) that tasks need. */
@@ -125,7 +126,7 @@ export function containerController(components: ControllerComponents, task: () =
     remove: () => controller.remove(),
     facts: () => controller.facts(),
     isAlive: () => controller.isAlive(),
-    listens: () => controller.listens(),
+    countSockets: () => controller.countSockets(),
     counters: () => controller.counters(),
     logs: (options, signal) => controller.logs(options, signal),
   }
@@ -347,12 +348,15 @@ class ContainerController {
   }
 
   async untilListening(signal: AbortSignal, explain: (reason: string) => void): Promise<void> {
-    const { readyPorts, awaitsAnyPort } = this.#task()
-    if (readyPorts === undefined && awaitsAnyPort !== true) return
+    const { readyPorts, awaitedSockets = 0 } = this.#task()
+    if (readyPorts === undefined && awaitedSockets === 0) return
     if (((await this.#existing()).State.Health?.Status ?? 'none') !== 'none') return
     const ports = readyPorts?.ports ?? []
-    const listeners = () => this.#listListeners()
-    if (await untilListening({ clock: this.#components.clock, ports, listeners, explain }, signal)) return
+    const wait = { clock: this.#components.clock, explain }
+    const isReady = readyPorts
+      ? await untilListening({ ...wait, ports, listeners: () => this.#listListeners() }, signal)
+      : await untilSocketsOpen({ ...wait, expected: awaitedSockets, count: () => this.countSockets() }, signal)
+    if (isReady) return
     const { Id: id, State: state } = await this.#existing()
     if (state.ExitCode !== 0) throw toExitError(await this.#exitOf(id, { exitCode: state.ExitCode }))
     const error = `ended before it accepted connections${readyPorts ? ` on port ${ports.join(' or ')}` : ''}`
@@ -365,8 +369,9 @@ class ContainerController {
     return state.Running ? listTcpListeners(state.Pid) : undefined
   }
 
-  async listens(): Promise<boolean> {
-    return (await this.#listListeners())?.some(({ isLoopback }) => !isLoopback) === true
+  async countSockets(): Promise<number | undefined> {
+    const { State: state } = await this.#existing()
+    return state.Running ? countReachableSockets(state.Pid, containerSpec(this.#task()).mounts) : undefined
   }
 
   async wait(signal: AbortSignal): Promise<Exit> {

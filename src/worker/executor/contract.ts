@@ -46,7 +46,7 @@ export interface TaskController {
   start(signal: AbortSignal, launched?: () => void): Promise<void>
   /**
    * Resolves when the started task accepts connections on one of its `readyPorts`, and at once if it has none or has a
-   * health check. Rejects like `start`. `explain` gets the reason of a long wait. See also `Task.awaits_any_port`.
+   * health check. Rejects like `start`. `explain` gets the reason of a long wait. See also `Task.awaited_sockets`.
    */
   untilListening?(signal: AbortSignal, explain: (reason: string) => void): Promise<void>
   /** Resolves when the task has ended by itself. An unhealthy task is stopped, and `error` of the exit says so. */
@@ -62,8 +62,8 @@ export interface TaskController {
   facts(): Promise<TaskFacts>
   /** Returns whether the task's process runs now, and is not unhealthy. `wait` can take seconds to tell. */
   isAlive?(): Promise<boolean>
-  /** Returns whether the task has a TCP port that other containers can reach. */
-  listens?(): Promise<boolean>
+  /** Counts the listening sockets that other containers can reach. Returns undefined if the task does not run. */
+  countSockets?(): Promise<number | undefined>
   /** Measures the running task. Absent if the task has no processes of its own. */
   counters?(): Promise<TaskCounters>
   logs(options: LogOptions, signal: AbortSignal): AsyncIterable<TaskLogEntry>

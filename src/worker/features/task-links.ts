@@ -26,6 +26,8 @@ interface Observation {
   readonly unreported: Set<string>
   /** When its ports were first read, and when they are read next. */
   probes?: { readonly firstMs: number; readonly nextMs: number }
+  /** It has had the time to open all its sockets. */
+  hasSettled?: boolean
 }
 
 export function taskLinks(plane: Pick<NetworkPlane, 'onLookup'>): CreateWorkerFeature {
@@ -90,9 +92,9 @@ class LinkObserver {
         stacks.has(stackOf(task.serviceAnnotations?.labels)),
     )
     for (const runner of runners) this.#reportLookups(runner, items)
-    const unknown = runners.filter(({ status }) => status.links?.listens === undefined)
-    for (const runner of unknown) await this.#maybeProbe(runner)
-    if (unknown.length > 0) this.schedule()
+    const recent = runners.filter((runner) => this.#observationOf(runner).hasSettled !== true)
+    for (const runner of recent) await this.#maybeProbe(runner)
+    if (recent.length > 0) this.schedule()
   }
 
   #reportLookups(runner: TaskRunner, { services, endpoints }: AssignedItems): void {
@@ -108,7 +110,7 @@ class LinkObserver {
     unreported.clear()
   }
 
-  /** The pause between two probes is a quarter of the time so far, so a queue worker gets about 25. */
+  /** The pause between two probes is a quarter of the time so far, so a task gets about 25. */
   async #maybeProbe(runner: TaskRunner): Promise<void> {
     const observation = this.#observationOf(runner)
     const nowMs = this.#context.clock.monotonicMs()
@@ -116,8 +118,12 @@ class LinkObserver {
     if (nowMs < nextMs) return
     observation.probes = { firstMs, nextMs: nowMs + (nowMs - firstMs) / 4 }
     try {
-      const listens = (await runner.controller.listens?.()) === true
-      if (listens || nowMs - firstMs >= ANY_PORT_TIMEOUT_MS) runner.addLinks({ listens })
+      const sockets = (await runner.controller.countSockets?.()) ?? 0
+      observation.hasSettled = nowMs - firstMs >= ANY_PORT_TIMEOUT_MS
+      // A server that is shutting down closes its sockets, so the count never falls.
+      const isMore = sockets > (runner.status.links?.sockets ?? 0)
+      const isNoServer = observation.hasSettled && runner.status.links?.sockets === undefined
+      if (isMore || isNoServer) runner.addLinks({ sockets })
     } catch (error) {
       this.#context.logger.debug(
         { taskId: runner.task.id, error: messageOf(error) },

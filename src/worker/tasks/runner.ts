@@ -117,10 +117,10 @@ export class TaskRunner {
   /** Adds observations to the status, and reports it if they are new. */
   addLinks(observed: Partial<TaskLinks>): void {
     const known = this.#status.links ?? { serviceIds: [] }
-    const listens = observed.listens ?? known.listens
+    const sockets = observed.sockets ?? known.sockets
     const serviceIds = [...new Set([...known.serviceIds, ...(observed.serviceIds ?? [])])]
-    if (listens === known.listens && serviceIds.length === known.serviceIds.length) return
-    this.#status = { ...this.#status, links: { listens, serviceIds } }
+    if (sockets === known.sockets && serviceIds.length === known.serviceIds.length) return
+    this.#status = { ...this.#status, links: { sockets, serviceIds } }
     this.#components.report(this.#task.id, this.#status)
   }
 
@@ -288,7 +288,7 @@ export class TaskRunner {
  */
 function isOutdated(stored: TaskStatus | undefined, own: TaskStatus): boolean {
   if (stored?.state !== own.state) return (stored?.state ?? 0) < own.state
-  if (own.links?.listens !== undefined && stored.links?.listens === undefined) return true
+  if (own.links?.sockets !== undefined && stored.links?.sockets === undefined) return true
   return own.container !== undefined && stored.container?.containerId !== own.container.containerId
 }
 

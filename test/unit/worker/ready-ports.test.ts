@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { Service } from '../../../proto/gen/objects.ts'
 import { listTcpListeners, type TcpListener } from '../../../src/shared/base/tcp-listeners.ts'
 import { readyPortsOf } from '../../../src/manager/orchestrator/ready-ports.ts'
-import { untilListening } from '../../../src/worker/executor/ready-ports.ts'
+import { untilListening, untilSocketsOpen } from '../../../src/worker/executor/ready-ports.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 test('the kernel tells which ports listen, and which only on localhost', async () => {
@@ -54,4 +54,15 @@ test('the port of a route counts before published ports, and only for services o
   assert.deepEqual(readyPortsOf(service(route)), { ports: [3000] })
   assert.deepEqual(readyPortsOf(service({})), { ports: [9229] })
   assert.equal(readyPortsOf(service(route, false)), undefined)
+})
+
+test('a version with fewer sockets than its predecessor becomes ready after a delay', async () => {
+  const clock = new ManualClock()
+  let isReady = false
+  const wait = { clock, expected: 2, count: async () => 1, explain: () => undefined }
+  void untilSocketsOpen(wait, new AbortController().signal).then((result) => (isReady = result))
+  for (const expected of [false, true]) {
+    for (let second = 0; second < 15; second += 1) await clock.advance(1_000)
+    assert.equal(isReady, expected)
+  }
 })

@@ -24,8 +24,7 @@ export function listPossibleBackends(
   // These serve visitors until the watch has ended.
   const serving = leaving.flatMap((service) => [service, ...listNeededServices(view, service)]).map(({ id }) => id)
   return pruned.filter(
-    (service) =>
-      !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.listens !== false,
+    (service) => !serving.includes(service.id) && !runsOnce(service.spec) && findLinks(view, service)?.sockets !== 0,
   )
 }
 

@@ -28,7 +28,7 @@ async function start() {
   await scene.write((view) => {
     for (const name of Object.keys(SERVICES)) {
       const [task] = scene.tasks(`shop_${name}`)
-      const links = { listens: name !== 'worker', serviceIds: (LOOKUPS[name] ?? []).map(idOf) }
+      const links = { sockets: name === 'worker' ? 0 : 1, serviceIds: (LOOKUPS[name] ?? []).map(idOf) }
       view.update('task', { ...task!, status: { ...task!.status!, links } })
     }
   })
