@@ -115,7 +115,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   const exit = (options: { readonly transferLeadership: boolean }): void => {
     if (ending) return
     ending = true
-    clock.after(STOP_TIMEOUT_MS, () => process.exit(EXIT_FATAL))
+    clock.after(STOP_TIMEOUT_MS, () => libc.exit(EXIT_FATAL))
     void checked.stop()
     void stopAll(host, localServer, configuration, options, logger)
   }

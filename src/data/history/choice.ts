@@ -127,8 +127,9 @@ export function chooseTogether(
   { ids, atMs }: { readonly ids: readonly string[]; readonly atMs: number },
 ): readonly HistoryItem[] {
   if (ids.length > 0) {
-    const findId = (reference: string): string => findSibling(catalog, reference, ids[0] ?? '')
-    return references.map((reference, at) => chooseItem(catalog, reference, { id: ids[at] ?? findId(reference), atMs }))
+    const chosen =
+      ids.length < references.length ? references.map((each) => findSibling(catalog, each, ids[0] ?? '')) : ids
+    return references.map((reference, at) => chooseItem(catalog, reference, { id: chosen[at] ?? '', atMs }))
   }
   const choices = references.map((reference) => ({ reference, item: chooseItem(catalog, reference, { id: '', atMs }) }))
   // Each change takes an older entry, so this ends.

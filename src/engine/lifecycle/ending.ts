@@ -1,5 +1,5 @@
 /** Stops, restarts, kills and removes containers. */
-import { sleep } from '../../shared/base/clock.ts'
+import { endsWithin, sleep } from '../../shared/base/clock.ts'
 import { conflict, EssaimError, hasClass, unlessErrno } from '../../shared/base/errors.ts'
 import { NODE_WENT_DOWN } from '../../shared/base/node-down.ts'
 import { isAlive, isBusy, signalNumber } from '../../runtime/container/index.ts'
@@ -20,6 +20,8 @@ const SHUTDOWN_KILL_TIMEOUT_MS = 3_000
 /** A run that is older than this no longer counts as loading, however busy its program is. */
 const LOADING_LIMIT_MS = 1_000
 const LOADING_POLL_MS = 5
+/** A hung disk must not keep a container from stopping. Its record is then written later. */
+const RECORD_TIMEOUT_MS = 2_000
 
 export interface StopOptions {
   readonly signal?: string
@@ -73,7 +75,11 @@ export class Ending {
     container.progress.status = 'exited'
     container.progress.stoppedByUser = true
     container.runEnded({ exitCode: container.progress.exitCode })
-    await this.#context.records.note(container.record)
+    await this.#recordStop(container)
+  }
+
+  async #recordStop({ record }: Container): Promise<void> {
+    await endsWithin(this.#context.options.clock, RECORD_TIMEOUT_MS, this.#context.records.note(record))
   }
 
   async #stop(container: Container, options: StopOptions): Promise<void> {
@@ -207,7 +213,8 @@ export class Ending {
       number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
     if (stops) {
       container.progress.stoppedByUser = true
-      void this.#context.records.note(container.record)
+      // Otherwise its restart policy would revive it after a crash of essaimd.
+      await this.#recordStop(container)
     }
     this.#send(container, number)
     this.#context.events.container(container, 'kill', { signal: String(number) })

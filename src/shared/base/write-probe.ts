@@ -83,7 +83,12 @@ export class WriteProbe {
     this.#poolWrite ??= writeFile(this.#file, CONTENT, OPTIONS).finally(() => (this.#poolWrite = undefined))
     const onPool = this.#poolWrite
     if (await endsWithin(this.#clock, POOL_TIMEOUT_MS, onPool)) return
-    const thread = new Worker(THREAD_SCRIPT, { eval: true, workerData: [this.#file, CONTENT, OPTIONS] })
-    await Promise.race([onPool, once(thread, 'exit')])
+    try {
+      const thread = new Worker(THREAD_SCRIPT, { eval: true, workerData: [this.#file, CONTENT, OPTIONS] })
+      await Promise.race([onPool, once(thread, 'exit')])
+    } catch (error) {
+      if (systemErrorCode(error) !== 'ERR_WORKER_INIT_FAILED') throw error
+      await onPool
+    }
   }
 }

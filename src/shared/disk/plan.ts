@@ -176,13 +176,16 @@ export function planForMovedCopies(): EvictionPlan {
   }
 }
 
-/** Returns the stack whose volumes have grown most; undefined if none has grown. */
+/** Every database grows a little, and that does not cause a shortage. */
+const MIN_GROWTH_BYTES = 16e6
+
+/** Returns the stack whose volumes have grown most; undefined if none has grown much. */
 export function findGrowingStack(
   volumes: readonly { readonly stack: string; readonly grownBytes: number }[],
 ): string | undefined {
   const byStack = new Map<string, number>()
   for (const { stack, grownBytes } of volumes) byStack.set(stack, (byStack.get(stack) ?? 0) + grownBytes)
-  const [largest] = [...byStack].filter(([, bytes]) => bytes > 0).sort(([, a], [, b]) => b - a)
+  const [largest] = [...byStack].filter(([, bytes]) => bytes >= MIN_GROWTH_BYTES).sort(([, a], [, b]) => b - a)
   return largest?.[0]
 }
 
