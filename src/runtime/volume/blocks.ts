@@ -7,7 +7,7 @@ import { allocatedBytes } from './changed-files.ts'
 /** Smaller blocks would save space, but each block of a restore point is a file. Stored points depend on this number. */
 export const BLOCK_BYTES = 128 << 10
 const CHUNK_BYTES = 8 * BLOCK_BYTES
-/** The pool has four threads. One stays free for other work. */
+/** Leaves a thread for other work, also in a pool of the default size. */
 const LANES = 3
 
 const readOnPool = promisify(read)
